@@ -75,7 +75,7 @@ def test_scales_and_rolls_over_a_shared_store(ns):
     operator = start_operator(ns)
     store, variables = ns.s3()
     ns.secret("store", {**variables, "PARTITIONS": "2"})
-    config = {"num.partitions": "$(PARTITIONS)", "klamm.format.level.initial": 1}
+    config = {"num.partitions": "$(PARTITIONS)", "klamm.format.level.initial": 4}
     cluster = Cluster(ns, replicas=2, store=store, envSecret="store", config=config)
     cluster.ready()
     load = ns.load(ns.address("demo", 9092))
@@ -90,7 +90,7 @@ def test_scales_and_rolls_over_a_shared_store(ns):
     crash(operator)
     cluster.ready()
     ns.wait("two registered brokers", lambda: cluster.registered() == [1, 2])
-    assert cluster.ask("cluster", "upgrade", "--dry-run")["level"] == 1
+    assert cluster.ask("cluster", "upgrade", "--dry-run")["level"] == 4
     newest = cluster.ask("cluster", "upgrade", "--dry-run")["target_level"]
     cluster.change(formatLevel=newest)
     ns.wait("the raise", lambda: cluster.status()["formatLevel"] == newest)

@@ -53,8 +53,8 @@ def test_creates_and_scales_from_3_to_5_to_3(ns):
 
 
 def test_upgrades_one_broker_at_a_time_and_raises_the_format_level(ns):
-    operator, cluster, load = running(ns, config={"klamm.format.level.initial": 1})
-    assert cluster.status()["formatLevel"] == 1
+    operator, cluster, load = running(ns, config={"klamm.format.level.initial": 4})
+    assert cluster.status()["formatLevel"] == 4
     since = len(ns.kubelet.journal)
 
     cluster.change(image="klamm:2")
@@ -64,7 +64,7 @@ def test_upgrades_one_broker_at_a_time_and_raises_the_format_level(ns):
     assert cluster.images() == ["klamm:2"] * 3
     assert ns.kubelet.most_down(since) == 1
     assert sorted(entry.pod for entry in ns.kubelet.journal[since:] if entry.what == "started") == sorted(cluster.pods())
-    assert cluster.ask("cluster", "upgrade", "--dry-run")["level"] == 1
+    assert cluster.ask("cluster", "upgrade", "--dry-run")["level"] == 4
 
     pods = cluster.pods()
     cluster.change(formatLevel=99)
@@ -72,7 +72,7 @@ def test_upgrades_one_broker_at_a_time_and_raises_the_format_level(ns):
     newest = cluster.ask("cluster", "upgrade", "--dry-run")["target_level"]
     cluster.change(formatLevel=newest)
     cluster.ready()
-    assert cluster.status()["formatLevel"] == cluster.ask("cluster", "upgrade", "--dry-run")["level"] == newest > 1
+    assert cluster.status()["formatLevel"] == cluster.ask("cluster", "upgrade", "--dry-run")["level"] == newest > 4
     assert cluster.pods() == pods
     load.check()
 

@@ -190,11 +190,9 @@ def test_a_role_gives_its_members_rights(ns):
         with pytest.raises(ApiError, match="should match|neither"):
             ns.create(manifest("KlammRole", "bad", **spec))
     role = Resource(ns, "KlammRole", "shop", members=["User:alice", "Group:sales"], acls=[WRITE], quotas={"producerByteRate": 1_000_000})
-    cluster = start_cluster(ns, config={"klamm.format.level.initial": 2})
-    role.reaches("FormatLevelTooLow", "the cluster is at 2")
+    start_cluster(ns)
     user(ns, "alice").ready()
     alice = login(ns, "alice", ns.read_secret("alice")["password"])
-    cluster.change(formatLevel=3)
     role.ready()
     assert produce(alice, "orders") == "ok"
     assert [(quota["user"], quota["produce"]) for quota in as_admin(ns, "quotas")["quotas"]] == [("Role:shop", 1e6)]

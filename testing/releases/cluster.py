@@ -31,6 +31,8 @@ from servers import Postgres, Redis, Server
 # The format level that each release writes. 0.1.0 has no transactions, compaction, forks, users, ACLs, quotas or SQL.
 LEVELS = {"4549bc0": 0, "d0f5763": 1, "e625685": 2, "5e9e82f": 3, "7b56b36": 4}
 NEWEST_LEVEL = 5
+# Today's binary migrates the stores of lower levels to this one.
+OLDEST_SERVED_LEVEL = 4
 # Members that have left stay in their groups for so long after each start.
 SESSION_TIMEOUT_MS = 1_800_000
 CENTURY_MS = 100 * 365 * 86_400_000
@@ -153,13 +155,17 @@ class Cluster:
             settings["iceberg.store"] = f"{WORKING_DIRECTORY}/disks/1/iceberg"
         return settings
 
-    def start(self, compacts: bool = False) -> None:
+    def prepare(self, compacts: bool = False) -> None:
+        """Configures the brokers, without starting them."""
         environment = ENVIRONMENT | S3_CREDENTIALS
         logs = [self.folder / f"klamm-{index + 1}.log" for index in range(len(self.plain))]
         self.brokers = [
             BrokerProcess(self.stack, log, self.settings(index, compacts), binary=self.binary, environment=environment)
             for index, log in enumerate(logs)
         ]
+
+    def start(self, compacts: bool = False) -> None:
+        self.prepare(compacts)
         start_together(self.brokers)
         self.admin = AdminClient(self.client())
         wait_for("all brokers are listed", lambda: set(self.plain) == self.listed())

@@ -16,6 +16,7 @@ import consumer_groups
 import fixtures
 import iceberg_tables
 import journal_store
+import migration
 import mirrors
 import owners
 import parts
@@ -28,7 +29,7 @@ import schemas
 import share_groups
 import sql_objects
 import streams_groups
-from cluster import BACKENDS, Cluster, level_of
+from cluster import BACKENDS, OLDEST_SERVED_LEVEL, Cluster, level_of
 from confluent_kafka import Consumer, KafkaError, TopicPartition
 from fixtures import Fixture
 from klamm_harness import DEADLINE_S, KLAMM, PORTS, claim_given_address, wait_for
@@ -193,9 +194,11 @@ def finish_level_4(cluster: Cluster) -> None:
         replica_directories.lose_directory(cluster)
 
 
-def open_fixture(cluster: Cluster, fixture: Fixture, level: int) -> Report:
+def open_fixture(cluster: Cluster, fixture: Fixture, level: int, is_interrupted: bool = False) -> Report:
     """Starts the brokers on the fixture's store, or restores its backup. Returns what they report."""
     cluster.load(fixture.files)
+    if is_interrupted:
+        migration.interrupt(cluster)
     if cluster.backend.is_backup:
         verified = backups.verify(cluster)
         cluster.start()
@@ -242,8 +245,8 @@ def test_store_opens_whole(commit: str, backend: str, cluster: Cluster) -> None:
     cluster.start(compacts=True)
     assert report(cluster, level) == before
     if not cluster.backend.is_backup:
-        # Only an operator raises the format level.
-        upgrade = cluster.klamm("cluster", "upgrade", "--dry-run", "--level", str(cluster.level), "-o", "json")
+        # Beyond the migration, only an operator raises the format level.
+        upgrade = cluster.klamm("cluster", "upgrade", "--dry-run", "--level", str(max(level, OLDEST_SERVED_LEVEL)), "-o", "json")
         assert json.loads(upgrade)["result"] == "unchanged"
     if level >= 1:
         check_transactions(cluster)
@@ -267,7 +270,7 @@ def test_backup_with_caps_is_restored(commit: str, backend: str, cluster: Cluste
 
 
 @pytest.mark.parametrize(("commit", "backend", "with_sql"), [("e625685", "objects", False)])
-def test_upgraded_store_has_bundles_only_once_the_interval_is_set(commit: str, backend: str, cluster: Cluster) -> None:
+def test_migrated_store_has_the_default_put_budget(commit: str, backend: str, cluster: Cluster) -> None:
     fixture, level = Fixture.unpack(fixtures.path(commit, backend).read_bytes()), level_of(commit)
     topics = [f"events-{name}" for name in ROUNDS]
 
@@ -278,13 +281,6 @@ def test_upgraded_store_has_bundles_only_once_the_interval_is_set(commit: str, b
 
     open_fixture(cluster, fixture, level)
     abort_open_transactions(cluster, fixture)
-    cluster.klamm("cluster", "upgrade")
-    assert not append_and_list_bundles()
-    cluster.kill()
-    cluster.start()
-    assert not append_and_list_bundles()
-
-    cluster.klamm("config", "set", "klamm.put.interval.ms=20")
     wait_for("a bundle is written", append_and_list_bundles)
     before = report(cluster, level)
     for key, records in fixture.report.items():
@@ -294,3 +290,30 @@ def test_upgraded_store_has_bundles_only_once_the_interval_is_set(commit: str, b
     cluster.start()
     assert report(cluster, level) == before
     append(cluster, topics)
+
+
+@pytest.mark.parametrize(
+    ("commit", "backend", "with_sql"),
+    [(commit, backend, False) for commit, backend in LISTED if commit in {"d0f5763", "5e9e82f"} and backend in migration.BACKENDS],
+)
+def test_migration_survives_kills(commit: str, backend: str, cluster: Cluster) -> None:
+    fixture = Fixture.unpack(fixtures.path(commit, backend).read_bytes())
+    expected = {key: value for key, value in fixture.report.items() if not key.startswith("sql ")}
+    assert_contains(open_fixture(cluster, fixture, level_of(commit), is_interrupted=True), expected)
+    append(cluster, [f"events-{name}" for name in ROUNDS])
+    assert json.loads(cluster.klamm("cluster", "upgrade", "-o", "json"))["previous_level"] == OLDEST_SERVED_LEVEL
+
+
+@pytest.mark.parametrize(("commit", "backend", "with_sql"), [("d0f5763", "objects", False), ("d0f5763", "raft", False)])
+def test_migration_is_refused_while_an_old_broker_runs(commit: str, backend: str, cluster: Cluster) -> None:
+    fixture = Fixture.unpack(fixtures.path(commit, backend).read_bytes())
+    cluster.load(fixture.files)
+    cluster.prepare()
+    broker = cluster.brokers[0]
+    with migration.old_brokers(fixture):
+        broker.start(wait=False)
+        assert broker.process.wait(DEADLINE_S) == 1
+    assert "stop all brokers" in broker.log(), broker.log()
+    assert migration.LOG_LINE not in broker.log()
+    cluster.start()
+    assert_contains(report(cluster, level_of(commit)), {key: value for key, value in fixture.report.items() if not key.startswith("sql ")})

@@ -28,9 +28,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-apply",
             "klamm-copy",
             "klamm-backup",
-            "klamm-iceberg-api",
-            "klamm-mirror-api",
-            "klamm-access-api",
+            "klamm-api",
             "klamm-sql",
             "klamm-client",
             "klamm-store-raft",
@@ -59,7 +57,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-member",
             "klamm-mirror",
             "klamm-iceberg",
-            "klamm-iceberg-api",
+            "klamm-api",
             "klamm-broker",
             "klamm-client",
             "klamm-shard",
@@ -94,7 +92,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-client",
             "klamm-store-object",
             "klamm-store",
-            "klamm-backup-api",
+            "klamm-api",
             "klamm-records",
             "klamm-env",
         ],
@@ -130,10 +128,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
         &[
             "klamm-apply",
             "klamm-copy",
-            "klamm-access-api",
-            "klamm-iceberg-api",
-            "klamm-mirror-api",
-            "klamm-backup-api",
+            "klamm-api",
             "klamm-registry-client",
             "klamm-schema",
             "klamm-sql",
@@ -151,8 +146,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     (
         "klamm-mirror",
         &[
-            "klamm-access-api",
-            "klamm-mirror-api",
+            "klamm-api",
             "klamm-registry-client",
             "klamm-broker",
             "klamm-client",
@@ -169,7 +163,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     (
         "klamm-iceberg",
         &[
-            "klamm-iceberg-api",
+            "klamm-api",
             "klamm-iceberg-format",
             "klamm-registry-client",
             "klamm-schema",
@@ -188,7 +182,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
         &[
             "klamm-registry-client",
             "klamm-schema",
-            "klamm-access-api",
+            "klamm-api",
             "klamm-client",
             "klamm-resources",
             "klamm-security",
@@ -199,10 +193,6 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     ("klamm-copy", &["klamm-registry-client", "klamm-schema", "klamm-client"]),
     // Iceberg's file formats, and the conversion of records to rows.
     ("klamm-iceberg-format", &["klamm-debezium", "klamm-schema"]),
-    // The messages of the private API for Iceberg tables, and its client.
-    ("klamm-iceberg-api", &["klamm-client"]),
-    // The messages of the private API for mirrors, and its client.
-    ("klamm-mirror-api", &["klamm-client"]),
     // SQL over topics and tables: a client of any broker.
     (
         "klamm-sql",
@@ -253,8 +243,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-transaction",
             "klamm-cluster",
             "klamm-machine",
-            "klamm-access-api",
-            "klamm-backup-api",
+            "klamm-api",
             "klamm-bearer",
             "klamm-kerberos",
             "klamm-security",
@@ -268,10 +257,8 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     ),
     // The schema registry's routes, independent of the listener.
     ("klamm-registry-api", &["klamm-registry", "klamm-schema", "klamm-env"]),
-    // The messages of the private API for backups, and the client of checks.
-    ("klamm-backup-api", &["klamm-client", "klamm-env"]),
-    // The messages of the private API for roles and access checks, and its client.
-    ("klamm-access-api", &["klamm-client", "klamm-security"]),
+    // The messages of the brokers' private APIs, and their clients.
+    ("klamm-api", &["klamm-client", "klamm-security", "klamm-env"]),
     // A client of any schema registry.
     (
         "klamm-registry-client",

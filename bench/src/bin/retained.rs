@@ -24,7 +24,7 @@ use klamm_model::{Epoch, FormatLevel, PartitionId, ShardId, TopicId};
 use klamm_partition::{Command, Produce, Reply};
 use klamm_records::ValidBatch;
 use klamm_shard::{Ack, Keep, Partitions, Shard, ShardConfig, grown_file_bytes};
-use klamm_store::{BlobError, BlobInfo, Blobs, Pace, ShardStore, Value, internal::Adapter};
+use klamm_store::{BlobError, BlobInfo, Blobs, Pace, ShardStore, Value};
 use klamm_store_blobs::BlockCache;
 use klamm_store_file::{FatalHandler, FileStore, Options};
 use klamm_testing::TempDir;
@@ -75,7 +75,7 @@ struct Cli {
 struct Running {
     shard: Shard<klamm_partition::Partitions>,
     view: Arc<Partitions>,
-    files: Option<Arc<Adapter<FileStore>>>,
+    files: Option<Arc<FileStore>>,
     partitions: i32,
 }
 
@@ -196,11 +196,7 @@ impl Cli {
     }
 }
 
-async fn open(
-    store: Store,
-    folder: &Path,
-    file_bytes: u64,
-) -> Outcome<(ShardStore, Option<Arc<Adapter<FileStore>>>)> {
+async fn open(store: Store, folder: &Path, file_bytes: u64) -> Outcome<(ShardStore, Option<Arc<FileStore>>)> {
     match store {
         Store::Disk => {
             let fatal: FatalHandler = Arc::new(|why: String| panic!("the disk failed: {why}"));

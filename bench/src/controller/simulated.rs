@@ -133,7 +133,10 @@ impl Controller {
             port: 9092,
             peer: format!("broker-{id}:9093"),
             rack: Some(format!("zone-{}", id % 3)),
-            version: version_with_levels("0.1.0", FormatLevel::FIRST..=FormatLevel::NEWEST),
+            version: version_with_levels(
+                env!("CARGO_PKG_VERSION"),
+                FormatLevel::OLDEST_SERVED..=FormatLevel::NEWEST,
+            ),
             listeners: Vec::new(),
         }));
         assert_eq!(reply, Reply::Registered(Ok(id)));

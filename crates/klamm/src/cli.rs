@@ -418,8 +418,8 @@ impl From<klamm_copy::CopyError> for CliError {
     }
 }
 
-impl From<klamm_access_api::Error> for CliError {
-    fn from(error: klamm_access_api::Error) -> Self {
+impl From<klamm_api::access::Error> for CliError {
+    fn from(error: klamm_api::access::Error) -> Self {
         Self::failed(error)
     }
 }

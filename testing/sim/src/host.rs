@@ -125,10 +125,10 @@ impl Host {
         let (name, disk, remote) = (self.name.clone(), self.disk.clone(), self.remote.clone());
         let old_release = self.releases.clone().filter(|releases| releases.start(&name));
         if self.releases.is_some() {
-            config.klamm_format_level_initial = Some(FormatLevel::FIRST.0.into());
+            config.klamm_format_level_initial = Some(FormatLevel::OLDEST_SERVED.0.into());
         }
         if old_release.is_some() {
-            config.klamm_format_level_max = Some(FormatLevel::FIRST.0.into());
+            config.klamm_format_level_max = Some(FormatLevel::OLDEST_SERVED.0.into());
         }
         if self.journal_from_ms.is_some_and(|from| log.millis() >= from) {
             JOURNAL.clone_into(&mut config.store_journal);

@@ -1,8 +1,8 @@
 //! Brokers of mixed format levels: which release each start of a broker runs, and what must hold of the cluster's level.
 //!
-//! An old release is today's code, limited to the first level by `klamm.format.level.max`. Invariants:
+//! An old release is today's code, limited to the oldest served level by `klamm.format.level.max`. Invariants:
 //!
-//! - Nothing above the first level is stored or sent unless a raise was requested, and not refused. Encoders report what they write
+//! - Nothing above the oldest served level is stored or sent unless a raise was requested, and not refused. Encoders report what they write
 //!   ([`highest_format_level_used`]); that needs the feature `planted`, and a process for each seed.
 //! - The level is never raised while a broker that has served with the old release has not been started with the new one. So the old
 //!   release can always come back before the raise, and never serves after it.
@@ -100,7 +100,7 @@ impl Releases {
 
 impl State {
     fn violation(&self, used: FormatLevel) -> Option<String> {
-        let is_used = used > FormatLevel::FIRST;
+        let is_used = used > FormatLevel::OLDEST_SERVED;
         if is_used && self.raises == 0 {
             return Some(format!("something of format level {used} was stored or sent without a raise"));
         }
@@ -120,14 +120,14 @@ mod tests {
         let violation = |used| releases.0.lock().violation(FormatLevel(used)).unwrap_or_default();
         releases.raise_requested();
         releases.raise_decided(false);
-        assert_eq!(violation(1), "");
-        assert!(violation(2).contains("without a raise"));
+        assert_eq!(violation(4), "");
+        assert!(violation(5).contains("without a raise"));
         releases.raise_requested();
-        assert_eq!(violation(2), "");
+        assert_eq!(violation(5), "");
         releases.old_serves("broker0");
-        assert!(violation(2).contains("broker0 has the old release"));
-        assert_eq!(violation(1), "");
+        assert!(violation(5).contains("broker0 has the old release"));
+        assert_eq!(violation(4), "");
         releases.raise_decided(true);
-        assert!(violation(1).contains("broker0 has the old release"));
+        assert!(violation(4).contains("broker0 has the old release"));
     }
 }

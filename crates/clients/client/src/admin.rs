@@ -17,7 +17,7 @@ mod transactions;
 pub use batches::Effect;
 pub use configs::{ConfigChange, ConfigEntry, ConfigOwner};
 pub use features::{BrokerFeature, FeatureLevels};
-pub use group_details::{GroupDescription, GroupDetails, GroupMember, MemberDetails};
+pub use group_details::{GroupDetails, MemberDetails};
 pub use groups::{GroupType, ListedGroup};
 pub use lag::{GroupOffset, Lag, OffsetReset};
 pub use places::Place;

@@ -102,20 +102,17 @@ impl Client {
     }
 
     /// Makes each connection wait for a response's `throttle_time_ms` before it sends its next request (KIP-219). The wait does not count
-    /// towards that request's timeout. The returned client has its own connections. Not a stable interface.
-    #[doc(hidden)]
+    /// towards that request's timeout. The returned client has its own connections.
     pub fn with_throttling(self) -> Self {
         Self { obeys_throttle_times: true, connections: Arc::default(), ..self }
     }
 
-    /// Makes the client try SCRAM-SHA-512 if a broker refuses its login. Not a stable interface.
-    #[doc(hidden)]
+    /// Makes the client try SCRAM-SHA-512 if a broker refuses its login.
     pub fn with_sha_512_fallback(self) -> Self {
         Self { tries_sha_512: true, ..self }
     }
 
-    /// Returns the client's options, with the mechanism that has worked. Not a stable interface.
-    #[doc(hidden)]
+    /// Returns the client's options, with the mechanism that has worked.
     pub fn effective_options(&self) -> &Options {
         self.inner.fallback_options.get().unwrap_or(&self.inner.options)
     }

@@ -90,7 +90,6 @@ struct QueuedRequest {
 }
 
 /// An undecoded response to a request of type `R`. It owns the frame that the decoded response borrows from.
-#[doc(hidden)]
 pub struct Answer<R> {
     address: String,
     frame: Bytes,

@@ -1,4 +1,4 @@
-//! Low-level calls for Klamm's own tools: private APIs, such as the backup API, and raw Kafka requests. Not a stable interface.
+//! Low-level calls for Klamm's own tools: private APIs, such as the backup API, and raw Kafka requests.
 
 use std::time::Duration;
 
@@ -16,9 +16,7 @@ use crate::{Client, Error, Result, connection::Answer};
 /// The delay before a call to the controller is retried.
 const CONTROLLER_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(250));
 
-/// The request type of a private API with JSON messages. A response is a `Result` of the reply or a [`Self::Failure`]. Not a stable
-/// interface.
-#[doc(hidden)]
+/// The request type of a private API with JSON messages. A response is a `Result` of the reply or a [`Self::Failure`].
 pub trait JsonRequest: Serialize {
     /// The API's key and version.
     const API: (i16, i16);
@@ -72,8 +70,7 @@ fn is_retriable_response<R: JsonRequest>(response: &[u8]) -> bool {
 
 impl Client {
     /// Calls a broker, once, with Kafka's request header of version 1 and any body. Returns the body of the response, or None if the
-    /// broker's ApiVersions lacks this version of the API. Not a stable interface.
-    #[doc(hidden)]
+    /// broker's ApiVersions lacks this version of the API.
     pub async fn call_extension(
         &self,
         broker: i32,
@@ -84,8 +81,7 @@ impl Client {
         self.broker_connection(broker).await?.call_extension(key, version, body, wait_max).await
     }
 
-    /// Sends a request of a private JSON API to a broker, once. Not a stable interface.
-    #[doc(hidden)]
+    /// Sends a request of a private JSON API to a broker, once.
     pub async fn call_broker_json<R: JsonRequest, T: DeserializeOwned>(
         &self,
         broker: i32,
@@ -98,8 +94,6 @@ impl Client {
     }
 
     /// Sends a request of a private JSON API to the controller. Retriable errors and failures are retried until the client's timeout.
-    /// Not a stable interface.
-    #[doc(hidden)]
     pub async fn call_controller_json<R: JsonRequest, T: DeserializeOwned>(
         &self,
         request: &R,
@@ -152,7 +146,6 @@ impl Client {
     }
 
     /// Returns the highest version of an API, up to `cap`, that a broker and this client support. If `broker` is None, any broker is used.
-    #[doc(hidden)]
     pub async fn version_at(&self, broker: Option<i32>, api: ApiKey, cap: i16) -> Result<i16> {
         match broker {
             Some(broker) => self.broker_connection(broker).await?.version(api, cap),
@@ -161,7 +154,6 @@ impl Client {
     }
 
     /// Sends a request once, in a version up to `cap`. If `broker` is None, any broker is used.
-    #[doc(hidden)]
     pub async fn call<R: Request>(&self, broker: Option<i32>, request: &R, cap: i16) -> Result<Answer<R>> {
         let connection = match broker {
             Some(broker) => self.broker_connection(broker).await?,
@@ -172,7 +164,6 @@ impl Client {
 
     /// Sends a request to a group's coordinator. `code` extracts the error code from the response. Retriable errors are retried until the
     /// deadline.
-    #[doc(hidden)]
     pub async fn call_coordinator<R: Request>(
         &self,
         group: &str,

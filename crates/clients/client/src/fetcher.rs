@@ -140,8 +140,7 @@ impl Fetcher {
     }
 
     /// Limits the memory of all records of a poll to about `bytes_max` plus one batch, and decodes them off the I/O threads. For
-    /// fetchers inside a broker; not a stable interface.
-    #[doc(hidden)]
+    /// fetchers inside a broker.
     pub fn limit_memory(&mut self, bytes_max: usize) {
         self.memory_bytes_max = Some(bytes_max);
     }

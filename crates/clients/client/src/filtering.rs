@@ -52,9 +52,7 @@ impl Record {
 /// Explains the error code of a filtered fetch. A Fetch response has no field for a message.
 pub(crate) fn error_hint(filter: &Filter, code: ErrorCode) -> Option<&'static str> {
     match code {
-        ErrorCode::INVALID_REQUEST => Some(
-            "the broker can't read the condition, and its log says why; fields, text(), < and > need Klamm 0.1.3 or later on every broker",
-        ),
+        ErrorCode::INVALID_REQUEST => Some("the broker can't read the condition, and its log says why"),
         REGISTRY_UNAVAILABLE if filter.decodes() => Some(
             "the condition needs a record's schema, and the schema registry lacks it or can't be reached; the broker's log says which. \
              [undecodable=skip] before the condition leaves out records with unknown schemas",

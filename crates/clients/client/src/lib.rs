@@ -70,25 +70,21 @@ mod tail;
 mod transaction;
 mod versions;
 
-#[doc(hidden)]
 pub use admin::Effect;
 pub use admin::{
-    BrokerFeature, ConfigChange, ConfigEntry, ConfigOwner, FeatureLevels, GroupDescription, GroupDetails,
-    GroupMember, GroupOffset, GroupType, Lag, ListedGroup, ListedTransaction, ListedUser, MemberDetails,
-    NewTopic, OffsetReset, OpenTransaction, Place, ShareOffset, StreamsMember, StreamsTask, StreamsTopology,
-    Subtopology, TransactionDescription,
+    BrokerFeature, ConfigChange, ConfigEntry, ConfigOwner, FeatureLevels, GroupDetails, GroupOffset,
+    GroupType, Lag, ListedGroup, ListedTransaction, ListedUser, MemberDetails, NewTopic, OffsetReset,
+    OpenTransaction, Place, ShareOffset, StreamsMember, StreamsTask, StreamsTopology, Subtopology,
+    TransactionDescription,
 };
 pub use client::{Client, Options};
-#[doc(hidden)]
 pub use connection::Answer;
 pub use error::{Error, Result};
-#[doc(hidden)]
 pub use extension::JsonRequest;
 pub use fetcher::{Fetched, Fetcher, Isolation};
 pub use group::{GroupConsumer, GroupEvent, GroupMetadata, GroupOptions, GroupProtocol};
 pub use klamm_filter::{Filter, FilterError};
 pub use klamm_kerberos::{CredentialSource, Initiator};
-#[doc(hidden)]
 pub use klamm_protocol::PrivateApiKey;
 pub use klamm_protocol::{ApiKey, ErrorCode};
 pub use klamm_records::{Codec, Compression};

@@ -90,8 +90,7 @@ impl TokenSource {
         Self::kerberos_per_broker(initiator, |_| Ok(()))
     }
 
-    /// Like [`Self::kerberos`], but `check` receives the `host:port` of each broker, and can withhold the ticket. Not a stable interface.
-    #[doc(hidden)]
+    /// Like [`Self::kerberos`], but `check` receives the `host:port` of each broker, and can withhold the ticket.
     pub fn kerberos_per_broker(
         initiator: Initiator,
         check: impl Fn(&str) -> Permission + Send + Sync + 'static,

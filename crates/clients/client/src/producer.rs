@@ -346,8 +346,7 @@ impl Producer {
     }
 
     /// Stores a text with the transaction, as the metadata of a group's offset in a partition. The offset is -1, so that the group shows no
-    /// lag. Not a stable interface.
-    #[doc(hidden)]
+    /// lag.
     pub async fn send_note(&mut self, group: &str, of: &TopicPartition, note: String) -> Result<()> {
         let (group, offsets) = (GroupMetadata::of(group), BTreeMap::from([(of.clone(), -1)]));
         self.run_command(|reply| SenderCommand::Offsets(group, offsets, note, reply)).await?

@@ -43,7 +43,6 @@ use std::sync::Arc;
 /// Rust otherwise compiles the body again in every crate that awaits it. Use this on large non-generic functions that other crates
 /// reach. It costs one allocation for each call. It changes the signature, so a released function calls a private boxed one.
 /// The body becomes an `async move` block: an argument, or a field of one, that the body does not use is dropped at the call.
-#[doc(hidden)]
 pub use async_recursion::async_recursion as boxed;
 pub use backoff::{Backoff, Jitter};
 pub use blocks::{BLOCK_BYTES, Blocks, Gate};

@@ -67,7 +67,6 @@ impl Initiator {
     ///
     /// # Errors
     /// If the library is missing, or if no ticket can be had within `wait_max`.
-    #[doc(hidden)]
     pub async fn start(
         &self,
         host: &str,

@@ -99,7 +99,6 @@ pub trait Format: Sized {
 }
 
 /// Returns [`Codec::BYTES_MIN`] of the field that the closure selects, because `codec!` knows a field's name but not its type.
-#[doc(hidden)]
 pub const fn field_bytes_min<F, S, T: Codec<F>>(_: fn(&S) -> &T) -> usize {
     T::BYTES_MIN
 }

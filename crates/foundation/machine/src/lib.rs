@@ -10,10 +10,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use klamm_model::{Epoch, FormatLevel, Slot};
 
-#[doc(hidden)]
 pub use codec::field_bytes_min;
 pub use codec::{Codec, Format, TrueIfOne};
-#[doc(hidden)]
 pub use klamm_model::record_format_level_use;
 pub use payload::{Corrupt, PayloadReader, PayloadWriter, SHARED_BYTES_MIN, WritePosition};
 
@@ -96,8 +94,7 @@ pub const SPACE_BYTES_FROM_ENCODING: u64 = u64::MAX;
 /// A key and its value in a snapshot.
 pub type SnapshotPair = (Bytes, Bytes);
 
-/// A part of a machine's state that is encoded on demand. It is not a stable interface.
-#[doc(hidden)]
+/// A part of a machine's state that is encoded on demand.
 pub trait LazyValue: Send + Sync {
     /// Returns the value's bytes in a snapshot at this format level.
     fn encode(&self, level: FormatLevel) -> Bytes;
@@ -109,8 +106,7 @@ impl LazyValue for Bytes {
     }
 }
 
-/// A key and its value in [`Machine::lazy_snapshot`]. It is not a stable interface.
-#[doc(hidden)]
+/// A key and its value in [`Machine::lazy_snapshot`].
 pub type LazyPair = (Bytes, Arc<dyn LazyValue>);
 
 /// A state machine. Cloning it is cheap (copy on write): snapshots are taken from clones in the background.
@@ -143,8 +139,7 @@ pub trait Machine: Clone + Default + Send + Sync + 'static {
     /// Returns the complete state as key-value pairs with sorted, unique keys.
     fn snapshot(&self) -> Vec<SnapshotPair>;
     /// Like [`Machine::snapshot`], in the layout of a format level. A checkpoint does not encode a value again that is the same allocation
-    /// as in the last one, so a machine changes its values only through [`Arc::make_mut`]. It is not a stable interface.
-    #[doc(hidden)]
+    /// as in the last one, so a machine changes its values only through [`Arc::make_mut`].
     fn lazy_snapshot(&self, _level: FormatLevel) -> Vec<LazyPair> {
         self.snapshot().into_iter().map(|(key, value)| (key, Arc::new(value) as _)).collect()
     }

@@ -7,6 +7,9 @@ use klamm_model::BrokerId;
 
 use crate::{PeerAddress, frame::BadFrame};
 
+/// The start of [`HelloError::NoCommonVersion`] in all releases. A refusal travels as text, so it is part of the protocol.
+const VERSIONS_REFUSAL: &str = "it speaks versions";
+
 /// The reason why a call failed. The variant shows whether the peer may have executed the call.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
@@ -29,6 +32,12 @@ impl PeerError {
     pub fn is_other_cluster(&self) -> bool {
         let cause = ConnectionError::Handshake(HandshakeError::OtherCluster);
         matches!(self, Self::NotSent(Unreachable::Transport(error)) if error.cause == cause)
+    }
+
+    /// Returns whether the call was not sent because the peer's release has no version of the protocol in common with this one.
+    pub fn is_incompatible_release(&self) -> bool {
+        let Self::NotSent(Unreachable::Transport(TransportError { cause, .. })) = self else { return false };
+        matches!(cause, ConnectionError::Handshake(HandshakeError::RefusedByServer(reason)) if reason.starts_with(VERSIONS_REFUSAL))
     }
 
     /// Returns whether the call was not sent because the peer requires TLS.
@@ -194,7 +203,7 @@ pub(crate) enum HelloError {
     #[error("this is broker {me}, not broker {wanted}")]
     WrongBroker { me: BrokerId, wanted: BrokerId },
     #[error(
-        "it speaks versions {} to {}, this broker {} to {}; upgrade the older one",
+        "{VERSIONS_REFUSAL} {} to {}, this broker {} to {}; upgrade the older one",
         .theirs.start(), .theirs.end(), .ours.start(), .ours.end()
     )]
     NoCommonVersion { theirs: RangeInclusive<u16>, ours: RangeInclusive<u16> },

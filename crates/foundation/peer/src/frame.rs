@@ -1,5 +1,5 @@
-//! The frames that follow the handshake. A frame has a four-byte big-endian length of the rest, a header and a body. From version 2 on, a
-//! CRC-32C of all three follows, which the length does not count. This file has no I/O.
+//! The frames that follow the handshake. A frame has a four-byte big-endian length of the rest, a header and a body. A CRC-32C of all three follows,
+//! which the length does not count: TCP's checksum misses some corruption, which a replica would store and acknowledge. This file has no I/O.
 //!
 //! Contract: the decoded frames do not depend on how the stream is split into reads. A frame's claimed length reserves at most
 //! [`PREALLOCATED_BYTES_MAX`]; beyond that, memory grows only with the bytes received. Only authenticated peers can send frames.
@@ -18,8 +18,6 @@ const PREALLOCATED_BYTES_MAX: usize = 8 << 20;
 const LENGTH_PREFIX_BYTES: usize = 4;
 const REQUEST_HEADER_BYTES: usize = 8 + 2 + 4;
 const RESPONSE_HEADER_BYTES: usize = 8 + 1;
-/// The first version whose frames have checksums. TCP's checksum misses some corruption, which a replica would store and acknowledge.
-pub(crate) const CHECKSUMS_VERSION_MIN: u16 = 2;
 const CHECKSUM_BYTES: usize = 4;
 
 pub(crate) fn checksum(head: &[u8], body: &[Bytes]) -> [u8; CHECKSUM_BYTES] {
@@ -27,6 +25,12 @@ pub(crate) fn checksum(head: &[u8], body: &[Bytes]) -> [u8; CHECKSUM_BYTES] {
     digest.update(head);
     body.iter().for_each(|piece| digest.update(piece));
     (digest.finalize() as u32).to_be_bytes()
+}
+
+/// Returns a frame's length, header and body, followed by their checksum.
+#[cfg(test)]
+pub(crate) fn with_checksum(frame: &[u8]) -> Vec<u8> {
+    [frame, &checksum(frame, &[])].concat()
 }
 
 /// The frame that carries a call's request to the server.
@@ -147,17 +151,14 @@ pub(crate) struct FrameSplitter {
     /// The buffer of a partly received large frame, and the frame's total size with length and checksum. `buffer` is empty meanwhile.
     large: Option<(BytesMut, usize)>,
     frame_bytes_max: usize,
-    checksum_bytes: usize,
 }
 
 impl FrameSplitter {
-    pub(crate) fn new(body_bytes_max: usize, version: u16) -> Self {
-        let checksum_bytes = if version >= CHECKSUMS_VERSION_MIN { CHECKSUM_BYTES } else { 0 };
+    pub(crate) fn new(body_bytes_max: usize) -> Self {
         Self {
             buffer: BytesMut::new(),
             large: None,
             frame_bytes_max: REQUEST_HEADER_BYTES.max(RESPONSE_HEADER_BYTES) + body_bytes_max,
-            checksum_bytes,
         }
     }
 
@@ -173,7 +174,7 @@ impl FrameSplitter {
             return Err(BadFrame::TooLong(length));
         }
         let end = LENGTH_PREFIX_BYTES + length;
-        let next = end + self.checksum_bytes;
+        let next = end + CHECKSUM_BYTES;
         if read.len() < next {
             if self.large.is_none() && length >= LARGE_FRAME_BYTES_MIN {
                 let mut large = BytesMut::with_capacity(next.min(PREALLOCATED_BYTES_MAX));
@@ -183,7 +184,7 @@ impl FrameSplitter {
             }
             return Ok(None);
         }
-        if next > end && read[end..next] != checksum(&read[..end], &[]) {
+        if read[end..next] != checksum(&read[..end], &[]) {
             return Err(BadFrame::Checksum);
         }
         if let Some((mut frame, _)) = self.large.take() {
@@ -225,7 +226,7 @@ mod tests {
 
     /// Feeds a stream to a `FrameSplitter` in chunks of the sizes in `pieces`, and returns the frames up to the first error.
     fn frames(stream: &[u8], pieces: &[usize]) -> (Vec<Bytes>, Option<BadFrame>) {
-        let (mut framer, mut frames, mut rest) = (FrameSplitter::new(BODY_BYTES_MAX, 1), Vec::new(), stream);
+        let (mut framer, mut frames, mut rest) = (FrameSplitter::new(BODY_BYTES_MAX), Vec::new(), stream);
         for piece in pieces.iter().cycle() {
             loop {
                 match framer.next() {
@@ -249,7 +250,7 @@ mod tests {
     }
 
     fn join_parts(parts: (Bytes, Bytes)) -> Vec<u8> {
-        [parts.0, parts.1].concat()
+        with_checksum(&[parts.0, parts.1].concat())
     }
 
     /// Generates body sizes: small, near the threshold for a frame's own buffer, and large.
@@ -278,17 +279,17 @@ mod tests {
         #[test]
         fn arbitrary_bytes_are_refused_or_round_trip(bytes in vec(any::<u8>(), 0..64), cuts in vec(1..9_usize, 1..4)) {
             // Try the bytes both raw and with a correct length prefix.
-            let framed = [&(bytes.len() as u32).to_be_bytes()[..], &bytes].concat();
+            let framed = with_checksum(&[&(bytes.len() as u32).to_be_bytes()[..], &bytes].concat());
             for stream in [&bytes, &framed] {
                 for frame in frames(stream, &cuts).0 {
                     let length = (frame.len() as u32).to_be_bytes();
-                    let sent = [&length[..], &frame].concat();
+                    let sent = with_checksum(&[&length[..], &frame].concat());
                     if let Ok(request) = RequestFrame::decode(frame.clone()) {
                         prop_assert_eq!(&join_parts((request.head(), request.body)), &sent);
                     }
                     if let Ok(response) = ResponseFrame::decode(frame) {
-                        let encoded = join_parts(response.clone().encode());
-                        prop_assert_eq!(ResponseFrame::decode(Bytes::from(encoded).slice(4..)), Ok(response));
+                        let (head, body) = response.clone().encode();
+                        prop_assert_eq!(ResponseFrame::decode(Bytes::from([head, body].concat()).slice(4..)), Ok(response));
                     }
                 }
             }
@@ -297,15 +298,16 @@ mod tests {
 
     /// Feeds a frame of `length` bytes to a `FrameSplitter`, and returns the successive capacities of the frame's buffer.
     fn capacities(length: usize) -> Vec<usize> {
-        let (mut framer, mut capacities) = (FrameSplitter::new(length, 1), Vec::new());
-        framer.read_buffer().put_u32(length as u32);
+        let (mut framer, mut capacities) = (FrameSplitter::new(length), Vec::new());
+        let stream = with_checksum(&[&(length as u32).to_be_bytes()[..], &vec![7; length]].concat());
+        let mut rest = &stream[..];
         let frame = loop {
             if let Some(frame) = framer.next().unwrap() {
                 break frame;
             }
             let mut target = framer.read_buffer();
-            let bytes = target.remaining_mut().min(100_000);
-            target.put_slice(&vec![7; bytes]);
+            let bytes = target.remaining_mut().min(100_000).min(rest.len());
+            target.put_slice(rest.split_off(..bytes).unwrap());
             drop(target);
             capacities.extend(framer.large.as_ref().map(|(large, _)| large.capacity()));
         };
@@ -316,7 +318,7 @@ mod tests {
 
     #[test]
     fn a_large_frame_is_allocated_once_up_to_a_bound() {
-        assert_eq!(capacities(4 << 20), [LENGTH_PREFIX_BYTES + (4 << 20)]);
+        assert_eq!(capacities(4 << 20), [LENGTH_PREFIX_BYTES + (4 << 20) + CHECKSUM_BYTES]);
         assert_eq!(capacities(12 << 20), [PREALLOCATED_BYTES_MAX, 2 * PREALLOCATED_BYTES_MAX]);
     }
 

@@ -7,8 +7,8 @@
 //! ```
 //!
 //! A proof covers everything that was sent before it, except for the other proof, and the side that computed it. So it is valid only for
-//! these two brokers and this connection. The cluster ids are sent from version 3 on. From version 4 on, a proof also covers the TLS
-//! session, so a relay with a session to each broker fails whatever certificate it has. Later versions must start with the same hello.
+//! these two brokers and this connection. From version 4 on, a proof also covers the TLS session, so
+//! a relay with a session to each broker fails whatever certificate it has. Later versions must start with the same hello.
 
 use std::ops::RangeInclusive;
 
@@ -24,16 +24,12 @@ use crate::{
     secret::{PROOF_BYTES, Secret},
 };
 
-/// The supported versions of the protocol that follows the handshake. From version 2 on, frames have checksums.
-pub(crate) const PROTOCOL_VERSIONS: RangeInclusive<u16> = 1..=4;
+/// The supported versions of the protocol: that of the previous release, and the current one.
+pub(crate) const PROTOCOL_VERSIONS: RangeInclusive<u16> = 3..=4;
 /// The first version whose proofs cover the TLS session.
 const CHANNEL_BINDING_VERSION_MIN: u16 = 4;
-/// The first version whose handshake has the cluster ids.
-const CLUSTER_IDS_VERSION_MIN: u16 = 3;
 /// The cluster id that an unbound side sends.
 const NO_CLUSTER: ClusterId = [0; 16];
-/// The first version whose servers offer calls to [`crate::PeerHandler::submit`] in order.
-pub(crate) const ORDERED_CALLS_VERSION_MIN: u16 = 2;
 const MAGIC: [u8; 4] = *b"KLPR";
 const NONCE_BYTES: usize = 32;
 const HELLO_BYTES: usize = 4 + 2 + 2 + 4 + 4 + NONCE_BYTES;
@@ -92,8 +88,6 @@ struct Transcript {
 pub(crate) struct Caller {
     pub(crate) id: BrokerId,
     pub(crate) cluster: Option<ClusterId>,
-    /// The negotiated version.
-    pub(crate) version: u16,
 }
 
 #[derive(Clone, Copy)]
@@ -119,9 +113,7 @@ impl Transcript {
     /// Returns this side's cluster id and proof, as they are sent.
     fn credentials(&mut self, me: &Member, side: Side) -> Vec<u8> {
         let start = self.clusters.len();
-        if self.version() >= CLUSTER_IDS_VERSION_MIN {
-            self.clusters.extend(me.cluster.id().unwrap_or(NO_CLUSTER));
-        }
+        self.clusters.extend(me.cluster.id().unwrap_or(NO_CLUSTER));
         [&self.clusters[start..], &self.prove(&me.secret, side)].concat()
     }
 
@@ -131,10 +123,8 @@ impl Transcript {
         connection: &mut dyn Connection,
     ) -> std::io::Result<(Option<ClusterId>, [u8; PROOF_BYTES])> {
         let (mut cluster, mut proof) = (NO_CLUSTER, [0; PROOF_BYTES]);
-        if self.version() >= CLUSTER_IDS_VERSION_MIN {
-            connection.read_exact(&mut cluster).await?;
-            self.clusters.extend(cluster);
-        }
+        connection.read_exact(&mut cluster).await?;
+        self.clusters.extend(cluster);
         connection.read_exact(&mut proof).await?;
         Ok(((cluster != NO_CLUSTER).then_some(cluster), proof))
     }
@@ -170,14 +160,14 @@ fn nonce(entropy: &dyn Entropy) -> Nonce {
     nonce
 }
 
-/// Runs the caller's side of the handshake on a new connection to broker `to`, and returns the negotiated version.
+/// Runs the caller's side of the handshake on a new connection to broker `to`.
 pub(crate) async fn client_handshake(
     connection: &mut dyn Connection,
     me: &Member,
     to: BrokerId,
     entropy: &dyn Entropy,
     versions: RangeInclusive<u16>,
-) -> Result<u16, HandshakeError> {
+) -> Result<(), HandshakeError> {
     let hello = Hello { versions: versions.clone(), from: me.id, to, nonce: nonce(entropy) }.encode();
     connection.write_all(&hello).await?;
     connection.flush().await?;
@@ -207,7 +197,7 @@ pub(crate) async fn client_handshake(
     if me.cluster.conflicts_with(cluster) {
         return Err(HandshakeError::OtherCluster);
     }
-    Ok(version)
+    Ok(())
 }
 
 /// Reads a caller's hello.
@@ -278,7 +268,7 @@ pub(crate) async fn authenticate(
     if me.cluster.conflicts_with(cluster) {
         return Err(HandshakeError::OtherCluster);
     }
-    Ok(Caller { id: hello.from, cluster, version })
+    Ok(Caller { id: hello.from, cluster })
 }
 
 /// Checks that the hello is addressed to broker `me`, and returns the version to use.

@@ -60,8 +60,8 @@ pub(crate) struct ConnectionFailure {
 pub(crate) struct PeerConnection {
     pub(crate) calls: mpsc::Sender<QueuedCall>,
     pub(crate) limiter: CallLimiter,
-    /// The negotiated version, once the handshake is complete.
-    pub(crate) version: Arc<OnceLock<u16>>,
+    /// Set once the handshake is complete.
+    pub(crate) established: Arc<OnceLock<()>>,
     /// The cluster that this side was bound to when it opened the connection.
     pub(crate) cluster: Option<ClusterId>,
     failure: Arc<Mutex<Option<ConnectionFailure>>>,
@@ -72,15 +72,15 @@ impl PeerConnection {
     pub(crate) fn open(env: Env, me: Member, peer: PeerAddress, failures: u32) -> Self {
         let limiter = CallLimiter::new(&me.limits);
         let (sender, calls) = mpsc::channel(me.limits.calls_max);
-        let (failure, version) = (Arc::default(), Arc::default());
+        let (failure, established) = (Arc::default(), Arc::default());
         let connection = Self {
             calls: sender,
             cluster: me.cluster.id(),
             limiter: limiter.clone(),
-            version: Arc::clone(&version),
+            established: Arc::clone(&established),
             failure: Arc::clone(&failure),
         };
-        let task = ConnectionTask { env, me, peer, limiter, version, calls, waiting: Mutex::default() };
+        let task = ConnectionTask { env, me, peer, limiter, established, calls, waiting: Mutex::default() };
         tokio::spawn(task.run(failure, failures));
         connection
     }
@@ -111,7 +111,7 @@ struct ConnectionTask {
     me: Member,
     peer: PeerAddress,
     limiter: CallLimiter,
-    version: Arc<OnceLock<u16>>,
+    established: Arc<OnceLock<()>>,
     calls: mpsc::Receiver<QueuedCall>,
     waiting: Mutex<InFlightCalls>,
 }
@@ -130,13 +130,12 @@ impl ConnectionTask {
     async fn serve(&mut self) -> Result<(), ConnectionError> {
         let connect_max = self.me.limits.connect_max;
         let connection = timeout(connect_max, Box::pin(self.connect())).await;
-        let (connection, version) =
-            connection.map_err(|_| ConnectionError::ConnectTimeout(connect_max))??;
-        self.version.get_or_init(|| version);
+        let connection = connection.map_err(|_| ConnectionError::ConnectTimeout(connect_max))??;
+        self.established.get_or_init(|| ());
         let Limits { body_bytes_max, silence_max, idle_max, .. } = self.me.limits;
         let (read, write) = tokio::io::split(connection);
-        let reader = FrameReader::new(read, body_bytes_max, Arc::clone(&self.env.clock), version);
-        let writer = FrameWriter::new(write, silence_max, version);
+        let reader = FrameReader::new(read, body_bytes_max, Arc::clone(&self.env.clock));
+        let writer = FrameWriter::new(write, silence_max);
         let (clock, waiting) = (&*self.env.clock, &self.waiting);
         tokio::select! { biased;
             error = dispatch_responses(reader, waiting, clock, silence_max) => Err(error),
@@ -144,12 +143,12 @@ impl ConnectionTask {
         }
     }
 
-    async fn connect(&self) -> Result<(Box<dyn Connection>, u16), ConnectionError> {
+    async fn connect(&self) -> Result<Box<dyn Connection>, ConnectionError> {
         let mut connection = self.env.net.connect(&self.peer.address).await?;
-        let version =
-            client_handshake(&mut *connection, &self.me, self.peer.id, &*self.env.entropy, PROTOCOL_VERSIONS)
-                .await;
-        Ok((connection, version.map_err(ConnectionError::Handshake)?))
+        client_handshake(&mut *connection, &self.me, self.peer.id, &*self.env.entropy, PROTOCOL_VERSIONS)
+            .await
+            .map_err(ConnectionError::Handshake)?;
+        Ok(connection)
     }
 }
 

@@ -14,7 +14,6 @@ use crate::{
     Call, Member, PeerAddress, PeerError, Refusal, TransportError, Unreachable,
     error::ConnectionError,
     frame::CallOutcome,
-    handshake::ORDERED_CALLS_VERSION_MIN,
     line::{PeerConnection, QueuedCall, UnsentBody},
 };
 
@@ -164,7 +163,7 @@ impl PendingCall {
 
     /// Whether the peer is known to submit this connection's calls in order. False until the handshake is complete.
     pub fn is_ordered(&self) -> bool {
-        self.connection.version.get().is_some_and(|version| *version >= ORDERED_CALLS_VERSION_MIN)
+        self.connection.established.get().is_some()
     }
 
     /// Waits for the response. Cancel safe. It must not be called again after it has returned.

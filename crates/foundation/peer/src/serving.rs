@@ -33,8 +33,8 @@ pub(crate) async fn serve<H: PeerHandler>(
 ) -> ConnectionError {
     let limits = &shared.me.limits;
     let (read, write) = tokio::io::split(connection);
-    let reader = FrameReader::new(read, limits.body_bytes_max, Arc::clone(&shared.clock), caller.version);
-    let writer = FrameWriter::new(write, limits.silence_max, caller.version);
+    let reader = FrameReader::new(read, limits.body_bytes_max, Arc::clone(&shared.clock));
+    let writer = FrameWriter::new(write, limits.silence_max);
     let (sender, responses) = mpsc::channel(QUEUED_RESPONSES_MAX);
     tokio::select! { biased;
         error = write_responses(writer, responses) => error,

@@ -11,7 +11,7 @@ use tokio::{
 
 use crate::{
     error::ConnectionError,
-    frame::{BadFrame, CHECKSUMS_VERSION_MIN, FrameSplitter, checksum},
+    frame::{BadFrame, FrameSplitter, checksum},
 };
 
 /// Frames are queued up to this size before they are written.
@@ -36,10 +36,9 @@ impl FrameReader {
         stream: ReadHalf<Box<dyn Connection>>,
         body_bytes_max: usize,
         clock: Arc<dyn Clock>,
-        version: u16,
     ) -> Self {
         let last_read = clock.monotonic();
-        Self { stream, framer: FrameSplitter::new(body_bytes_max, version), clock, last_read }
+        Self { stream, framer: FrameSplitter::new(body_bytes_max), clock, last_read }
     }
 
     /// Reads the next frame, and returns it without its length. Cancel safe.
@@ -75,13 +74,12 @@ pub(crate) struct FrameWriter {
     /// The total number of bytes in `queue` and `gathered`.
     queued_bytes: usize,
     silence_max: Duration,
-    version: u16,
 }
 
 impl FrameWriter {
-    pub(crate) fn new(stream: WriteHalf<Box<dyn Connection>>, silence_max: Duration, version: u16) -> Self {
+    pub(crate) fn new(stream: WriteHalf<Box<dyn Connection>>, silence_max: Duration) -> Self {
         let (queue, gathered) = (VecDeque::new(), BytesMut::new());
-        Self { stream, queue, gathered, queued_bytes: 0, silence_max, version }
+        Self { stream, queue, gathered, queued_bytes: 0, silence_max }
     }
 
     /// Queues a frame. It is written at the next [`FrameWriter::flush`], or as soon as enough bytes are queued.
@@ -101,9 +99,7 @@ impl FrameWriter {
                 self.queue.push_back(piece.clone());
             }
         }
-        if self.version >= CHECKSUMS_VERSION_MIN {
-            self.copy_to_gather_buffer(&checksum(head, body));
-        }
+        self.copy_to_gather_buffer(&checksum(head, body));
         if self.queued_bytes >= QUEUED_BYTES_MAX {
             self.write().await?;
         }

@@ -2,6 +2,7 @@
 //! comparison and display, so record batches appear only as their size.
 
 use crate::{Blob, ErrorCode, Records, Str, Uuid};
+use base64::{Engine as _, prelude::BASE64_STANDARD};
 pub use serde_json::Value;
 use serde_json::{Map, json};
 
@@ -50,7 +51,7 @@ impl ToJson for ErrorCode {
 
 impl ToJson for Blob<'_> {
     fn to_json(&self, _version: i16) -> Value {
-        json!(base64(self))
+        json!(BASE64_STANDARD.encode(self))
     }
 }
 
@@ -70,17 +71,4 @@ impl<T: ToJson> ToJson for Option<T> {
     fn to_json(&self, version: i16) -> Value {
         self.as_ref().map_or(Value::Null, |value| value.to_json(version))
     }
-}
-
-fn base64(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut out = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for three in bytes.chunks(3) {
-        let bits = three.iter().fold(0, |bits, byte| bits << 8 | u32::from(*byte)) << (8 * (3 - three.len()));
-        for digit in 0..4 {
-            let six = (bits >> (18 - 6 * digit)) as usize & 63;
-            out.push(if digit <= three.len() { char::from(DIGITS[six]) } else { '=' });
-        }
-    }
-    out
 }

@@ -38,6 +38,5 @@ pub use frame::{decode_request_header, decode_response_header, encode_request_fr
 pub use generated::headers::{RequestHeader, ResponseHeader};
 pub use generated::*;
 pub use message::{Decode, Encode, Message, Request};
-#[doc(hidden)]
 pub use private_api_key::PrivateApiKey;
 pub use types::{Blob, Records, Str, Uuid};

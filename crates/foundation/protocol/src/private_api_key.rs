@@ -1,8 +1,6 @@
 //! The keys of Klamm's own APIs on the Kafka listeners, for brokers and clients alike. They are released, and never change.
 
-/// The key of a private API: two ASCII letters, far outside the range of Kafka's keys. Two equal keys do not compile. Not a stable
-/// interface.
-#[doc(hidden)]
+/// The key of a private API: two ASCII letters, far outside the range of Kafka's keys. Two equal keys do not compile.
 #[derive(Debug, Clone, Copy)]
 #[repr(i16)]
 pub enum PrivateApiKey {

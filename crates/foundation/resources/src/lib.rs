@@ -1,5 +1,4 @@
-//! The parts of resources that the operator and `klamm apply` share, and the plans that bring a cluster to a resource's spec. No I/O. Not a
-//! stable interface.
+//! The parts of resources that the operator and `klamm apply` share, and the plans that bring a cluster to a resource's spec. No I/O.
 
 #![allow(
     missing_docs,

@@ -1,7 +1,7 @@
 //! `klamm acl`: access control lists.
 
 use clap::{Args, Subcommand};
-use klamm_access_api::{AccessClient, Check, Decision, Reason};
+use klamm_api::access::{AccessClient, Check, Decision, Reason};
 use klamm_security::{ANY, Acl, AclFilter, GROUP_PREFIX, Operation, Permission};
 use serde_json::json;
 

@@ -1,7 +1,7 @@
 //! `klamm client`: lists the connections of all brokers, with their load.
 
 use clap::{Args, Subcommand, ValueEnum};
-use klamm_access_api::{
+use klamm_api::access::{
     AccessClient, CONNECTION_ROWS_MAX, Connection, ConnectionQuery, ConnectionSort, Error,
 };
 use serde_json::json;

@@ -10,7 +10,7 @@ use klamm::{
         kafka::{ClientFile, KerberosLogin, TokenLogin},
     },
 };
-use klamm_mirror_api::{AWS_MSK_IAM, Sasl, Secret, Source, Tls, TokenEndpoint};
+use klamm_api::mirror::{AWS_MSK_IAM, Sasl, Secret, Source, Tls, TokenEndpoint};
 use klamm_text_files::printable;
 use klamm_tls::{
     KeyPair, Passwords, Role, StoreError, decrypt_key, open_key_store, open_trust_store, rewrap_pem,

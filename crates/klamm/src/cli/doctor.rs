@@ -287,14 +287,9 @@ async fn check_cost(remote: &ConnectionArgs) -> Finding {
     }
     let Some(advice) = estimate.put_budget else { return finding(Severity::Good, total) };
     let (saved, interval_ms) = (advice.monthly_dollars_saved, advice.interval_ms);
-    let upgrade = if advice.needs_upgrade {
-        "`klamm cluster upgrade`, which rules out a rollback, and then "
-    } else {
-        ""
-    };
     let message = format!(
         "{total}; a put budget would save about ${saved:.2} a month, but writes would wait for a put every {interval_ms} ms; \
-         run {upgrade}`klamm config set klamm.put.interval.ms={interval_ms}`"
+         run `klamm config set klamm.put.interval.ms={interval_ms}`"
     );
     finding(Severity::Advice, message)
 }

@@ -148,7 +148,7 @@ fn parse_group_type(text: &str) -> Result<GroupType, InvalidValue> {
 
 /// Returns the group's details, or an error if the group does not exist.
 async fn existing_group(client: &Client, group: &str) -> Result<GroupDetails, CliError> {
-    match client.group_details(group).await? {
+    match client.describe_group(group).await? {
         Some(described) => Ok(described),
         None => {
             let suggestion = suggest::group(client, group).await;

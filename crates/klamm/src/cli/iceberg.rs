@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use clap::Subcommand;
+use klamm_api::iceberg::{ExportState, IcebergClient, ReplayStatus, TableDetails, TableStatus};
 use klamm_client::{Client, ConfigOwner};
-use klamm_iceberg_api::{ExportState, IcebergClient, ReplayStatus, TableDetails, TableStatus};
 use serde_json::json;
 
 use super::{

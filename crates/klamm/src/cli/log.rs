@@ -3,7 +3,6 @@
 
 mod fields;
 mod line;
-mod moved;
 
 use std::{
     backtrace::{Backtrace, BacktraceStatus},
@@ -96,7 +95,6 @@ fn log<W: Write + 'static>(
 }
 
 fn filter(klamm_log: &str) -> EnvFilter {
-    let klamm_log = moved::with_current_module_names(klamm_log);
     // The Raft and Delta Lake libraries log routine steps at a visible level, so they are off unless `klamm.log` names them.
     EnvFilter::try_new(format!("openraft=off,deltalake=off,buoyant_kernel=off,{klamm_log}"))
         .unwrap_or_default()

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use klamm::Env;
-use klamm_mirror_api::{
+use klamm_api::mirror::{
     DEFAULT_NAME, Error, FailureKind, InvalidName, MirrorClient, Verification, check_name,
 };
 use serde_json::{Value, json};

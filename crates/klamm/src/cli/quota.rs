@@ -122,13 +122,19 @@ pub(super) async fn run(command: QuotaCommand, remote: &ConnectionArgs) -> Resul
                     "specify a quota: --produce, --fetch, --requests, --mutations or --connections",
                 ));
             }
-            client.alter_quotas(&owner.owner(), &changes).await?;
+            client.alter_quotas(&owner.owner(), &changes, klamm::client::Effect::Apply).await?;
             print("quotas changed\n")
         }
         QuotaCommand::Delete { owner } => {
             let owner = owner.owner();
             let all = Quota::ALL.into_iter().filter(|quota| owner.can_have(*quota));
-            client.alter_quotas(&owner, &all.map(|quota| (quota, None)).collect::<Vec<_>>()).await?;
+            client
+                .alter_quotas(
+                    &owner,
+                    &all.map(|quota| (quota, None)).collect::<Vec<_>>(),
+                    klamm::client::Effect::Apply,
+                )
+                .await?;
             print("quotas removed\n")
         }
     }

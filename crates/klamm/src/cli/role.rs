@@ -1,7 +1,7 @@
 //! `klamm role`: manages roles and their members. `klamm acl` grants a role its permissions.
 
 use clap::{Args, Subcommand};
-use klamm_access_api::AccessClient;
+use klamm_api::access::AccessClient;
 use serde_json::json;
 
 use super::{

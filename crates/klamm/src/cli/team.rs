@@ -6,7 +6,7 @@ mod caps;
 use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
-use klamm_access_api::AccessClient;
+use klamm_api::access::AccessClient;
 use klamm_client::Effect;
 use klamm_security::{
     ANY, Acl, AclFilter, Membership, Named, Operation, Pattern, Permission, Quota, QuotaOwner, ResourceType,
@@ -117,12 +117,12 @@ async fn create(team: Team, remote: &ConnectionArgs) -> Result<(), CliError> {
     }
     let owner = QuotaOwner { user: Some(Named::Exactly(role.clone())), ..QuotaOwner::default() };
     if !rates.is_empty() {
-        client.change_quotas(&owner, &rates, Effect::Validate).await?;
+        client.alter_quotas(&owner, &rates, Effect::Validate).await?;
     }
     // The ACLs are added last, so a failed step never leaves a team with permissions but without its quota.
     access.add_members(&team.name, members).await?;
     if !rates.is_empty() {
-        client.alter_quotas(&owner, &rates).await?;
+        client.alter_quotas(&owner, &rates, Effect::Apply).await?;
     }
     let acl = |resource| Acl {
         resource,

@@ -202,7 +202,7 @@ fn help_has_examples_and_all_configuration_keys() {
     }
     assert!(exit_message("klamm --help").contains("Examples:"));
     let version = exit_message("klamm --version");
-    for part in [env!("CARGO_PKG_VERSION"), "(commit: ", "; features: grpc", "; format levels: 1 to "] {
+    for part in [env!("CARGO_PKG_VERSION"), "(commit: ", "; features: grpc", "; format levels: 4 to "] {
         assert!(version.contains(part), "{version}");
     }
 }

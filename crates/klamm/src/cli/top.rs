@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use clap::Args;
-use klamm_access_api::{AccessClient, ConnectionQuery, Error, Failure};
+use klamm_api::access::{AccessClient, ConnectionQuery, Error, Failure};
 use klamm_client::{Client, GroupOffset, GroupType, TopicPartition};
 use serde_json::json;
 use tokio::time::sleep;

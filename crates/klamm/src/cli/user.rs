@@ -3,7 +3,7 @@
 use std::io::Read as _;
 
 use clap::Subcommand;
-use klamm_access_api::{AccessClient, Revoked};
+use klamm_api::access::{AccessClient, Revoked};
 use serde_json::json;
 
 use super::{

@@ -21,8 +21,8 @@ pub(super) fn line() -> &'static str {
         let features: Vec<_> = FEATURES.iter().filter(|(_, is_on)| *is_on).map(|(name, _)| *name).collect();
         let features = if features.is_empty() { "none".to_owned() } else { features.join(", ") };
         let (version, commit) = (env!("CARGO_PKG_VERSION"), env!("BUILD_COMMIT"));
-        let (first, newest) = (FormatLevel::FIRST.0, FormatLevel::NEWEST.0);
-        format!("{version} (commit: {commit}; features: {features}; format levels: {first} to {newest})")
+        let (oldest, newest) = (FormatLevel::OLDEST_SERVED.0, FormatLevel::NEWEST.0);
+        format!("{version} (commit: {commit}; features: {features}; format levels: {oldest} to {newest})")
     });
     &LINE
 }

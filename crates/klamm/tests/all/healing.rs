@@ -64,16 +64,12 @@ fn a_lost_broker_is_replaced_except_in_maintenance_and_drops_its_replicas_when_i
 }
 
 #[test]
-fn an_upgrade_moves_no_replica_and_a_balance_evens_them_out() {
+fn a_balance_is_audited_unless_it_is_a_dry_run() {
     let site = Site::replicated(4);
-    let brokers = start_all::<4>(&site, "-c klamm.shards.min=8 -c klamm.format.level.initial=3");
+    let brokers = start_all::<4>(&site, "-c klamm.shards.min=8");
     let one = &brokers[0];
     one.run("klamm topic create events -p 8 && seq 1 100 | klamm produce events -q");
-    assert!(one.run("klamm cluster disks 2>&1 || true").contains("needs format level 4"));
-    let before = replica_counts(one);
-    one.run("klamm cluster upgrade && klamm cluster balance --dry-run");
-    sleep(Duration::from_secs(2));
-    assert_eq!(replica_counts(one), before);
+    one.run("klamm cluster balance --dry-run");
 
     let log = || (1..=4).map(|id| site.log(id)).collect::<String>();
     assert!(!log().contains("disk balance requested"), "a dry run changes nothing");

@@ -135,12 +135,10 @@ async fn transactions_span_shards_which_survive_a_lower_core_count() {
 }
 
 #[tokio::test]
-async fn small_machines_and_level_one_keep_one_shard() {
-    for (settings, expected) in [
-        ("klamm.cores=2", vec![0, 1, 3]),
-        ("klamm.cores=64 klamm.format.level.initial=1", vec![0, 1, 3]),
-        ("klamm.cores=64 klamm.shards.per.broker=2", vec![0, 1, 3, 4]),
-    ] {
+async fn small_machines_keep_one_shard() {
+    for (settings, expected) in
+        [("klamm.cores=2", vec![0, 1, 3]), ("klamm.cores=64 klamm.shards.per.broker=2", vec![0, 1, 3, 4])]
+    {
         let site = Site(TempDir::new());
         Box::pin(site.start(settings).await.unwrap().stop()).await;
         assert_eq!(site.shards("a"), expected, "{settings}");
@@ -192,16 +190,6 @@ async fn a_missing_directory_is_refused_until_its_shards_are_back() {
     let broker = site.start("").await.unwrap();
     Box::pin(check_written(&broker.client())).await;
     Box::pin(broker.stop()).await;
-}
-
-#[tokio::test]
-async fn two_directories_need_level_two() {
-    let site = Site(TempDir::new());
-    site.check_refused(&format!("{TWO_DIRECTORIES} klamm.format.level.initial=1"), "needs format level 2")
-        .await;
-    Box::pin(site.start("klamm.format.level.initial=1").await.unwrap().stop()).await;
-    site.check_refused(TWO_DIRECTORIES, "needs format level 2").await;
-    assert_eq!(site.shards("a"), [0, 1, 3]);
 }
 
 #[tokio::test]

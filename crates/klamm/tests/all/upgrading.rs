@@ -6,16 +6,14 @@ pub(crate) mod probes;
 
 use std::{fs, path::PathBuf};
 
-use klamm::{Config, Env, Klamm};
-use klamm_model::StorageClass;
 use klamm_testing::{Broker, Launched, Process, TempDir, eventually, free_address, servers::environment};
 
 use crate::common::{pages::check_page, serve, stores::LIMIT};
 
-/// Flags that make a new cluster start at format level 1, as a cluster created by commit d0f5763 does.
-const AT_LEVEL_1: &str = "-c klamm.format.level.initial=1";
-/// Flags that make a broker register with support for format level 1 only, as a broker built from commit d0f5763 does.
-const UP_TO_LEVEL_1: &str = "-c klamm.format.level.max=1";
+/// Flags that make a new cluster start at the level of the previous release.
+const AT_PREVIOUS_LEVEL: &str = "-c klamm.format.level.initial=4";
+/// Flags that make a broker register with the levels of the previous release.
+const UP_TO_PREVIOUS_LEVEL: &str = "-c klamm.format.level.max=4";
 
 /// A temporary directory with the data directory and the log of each broker, by broker id.
 pub(crate) struct Site {
@@ -114,24 +112,4 @@ fn files(folder: PathBuf) -> Vec<(PathBuf, Vec<u8>)> {
 #[test]
 fn console_examples_in_the_docs_match() {
     check_page("operate/upgrading.md");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn rust_example_in_the_docs_runs() {
-    let config = Config {
-        node_id: Some(7),
-        klamm_storage_class: Some(StorageClass::Memory),
-        listen: "127.0.0.1:0".to_owned(),
-        ..Config::default()
-    };
-    let config = Config { store: "memory:".to_owned(), http: String::new(), ..config };
-    let klamm = Klamm::start(config, Env::os()).await.unwrap();
-    assert_eq!(klamm.client().refresh(Some(&[]), false).await.unwrap().controller, 7);
-    klamm.stop().await;
-
-    let page = include_str!("../../../../docs/operate/upgrading.md");
-    let (_, rest) = page.split_once("```rust\n").expect("the page has Rust");
-    let (example, _) = rest.split_once("```").expect("the block ends");
-    let plain = |text: &str| text.split_whitespace().collect::<String>();
-    assert!(plain(include_str!("upgrading.rs")).contains(&plain(example)), "{example}");
 }

@@ -53,7 +53,7 @@ pub(crate) fn check_page(name: &str) {
     let page = klamm_testing::in_repository("docs").join(name);
     let page = std::fs::read_to_string(page).expect("the page is there");
     let examples = examples(&page);
-    assert!(examples.len() > 8, "the page has {} commands", examples.len());
+    assert!(examples.len() > 3, "the page has {} commands", examples.len());
     let limit = Duration::from_secs(30);
     let [http, postgres] = [(); 2].map(|()| free_address());
     let work_dir = TempDir::new();

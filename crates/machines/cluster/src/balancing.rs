@@ -19,7 +19,7 @@ mod relief;
 use std::{collections::BTreeSet, time::Duration};
 
 pub use consolidation::ConsolidationPolicy;
-use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
+use klamm_model::{BrokerId, ShardId, StorageClass};
 pub use meter::CounterReading;
 
 use self::{avoidance::Avoidance, consolidation::Consolidation, meter::WriteRateMeter, relief::Candidate};
@@ -174,7 +174,6 @@ impl Balancer {
         let durable = of_kind(&is_durable);
         let groups = of_kind(&|role| role == ShardRole::Groups);
         let in_memory = of_kind(&|role| role == ShardRole::Partitions(StorageClass::Memory));
-        self.is_spreading |= cluster.format_level() < FormatLevel::SCALE_OUT;
         let mut changes = assign(&brokers, &durable, usize::from(self.is_spreading));
         self.is_spreading &= !changes.is_empty();
         changes.extend(assign(&brokers, &groups, 1));
@@ -220,7 +219,7 @@ impl Balancer {
             return Vec::new();
         }
         // The copying of a moving partition looks like load, and would have to restart if its shard changed owners.
-        if cluster.format_level() < FormatLevel::SCALE_OUT || cluster.moves().next().is_some() {
+        if cluster.moves().next().is_some() {
             self.meter.discard_windows();
             return Vec::new();
         }

@@ -88,7 +88,6 @@ codec! {
         2 => Broker(id),
         3 => ClientMetrics(name),
         4 => Features,
-        #[level(FormatLevel::CONSUMER_GROUPS)]
         5 => Group(id),
     } else Corrupt::Unknown("an unknown owner of a configuration");
     convert FormatLevel => i32 { put: |level| level.0.into(), get: raised_format_level }
@@ -97,7 +96,6 @@ codec! {
 // Mirrors.
 codec! {
     in ClusterFormat;
-    #[level(FormatLevel::MIRRORS)]
     enum MirrorChange {
         1 => Set(settings),
         2 => Remove,

@@ -1,8 +1,8 @@
 //! The commands of the cluster machine, and its replies.
 
 use klamm_model::{
-    BrokerId, Epoch, FormatLevel, LevelTooLow, Offset, PartitionId, ProducerId, Replica, ShardId,
-    StorageClass, TopicId, TopicName,
+    BrokerId, Epoch, FormatLevel, Offset, PartitionId, ProducerId, Replica, ShardId, StorageClass, TopicId,
+    TopicName,
 };
 
 use crate::{
@@ -76,7 +76,7 @@ pub enum Command {
     RaiseFormatLevel(FormatLevel),
     /// Adds one shard for this storage class, if the class has fewer than this number of shards.
     EnsureShards(StorageClass, usize),
-    /// Adds a homed shard of this pool on this broker, unless it has one. It has no effect below format level 2.
+    /// Adds a homed shard of this pool on this broker, unless it has one.
     EnsureHomedShard(Pool, BrokerId),
     /// Adds a shard to a pool that has only one, so that a partition can move within the pool.
     EnsureSecondShard(Pool),
@@ -162,7 +162,7 @@ pub enum Command {
     },
     /// Pins shards to these brokers, which moves them there if necessary. It has no effect on a shard that can't be pinned there.
     PinShards(Vec<(ShardId, BrokerId)>),
-    /// Sets the order in which the replicas of these partitions are listed. It has no effect below format level 2.
+    /// Sets the order in which the replicas of these partitions are listed.
     OrderReplicas(Vec<(PartitionId, Vec<BrokerId>)>),
     /// Removes the pins that [have lapsed](crate::Cluster::has_lapsed_pins).
     RemoveLapsedPins,
@@ -303,8 +303,6 @@ pub enum Reply {
     },
     /// The reply to [`Command::Mirror`]: whether the change was valid in the mirror's state, and so was applied.
     Mirrored(bool),
-    /// The reply to a registry, mirror or security command that needs a higher format level than the cluster has.
-    LevelTooLow(LevelTooLow),
     /// The reply to all other commands.
     Done,
     /// The disk is full, and the command needs space.

@@ -22,8 +22,6 @@ impl Cluster {
     ) -> Result<(Configs, StorageClass), ConfigError> {
         let topic = self.topics.get(&id).ok_or(ConfigError::UnknownTopic)?;
         let (configs, class) = apply_to_topic(topic, change).map_err(ConfigError::Invalid)?;
-        let allowed = self.check_config_levels(&topic.configs, &configs);
-        allowed.map_err(|error| ConfigError::Invalid(error.into()))?;
         if class != topic.class && self.first_unhomed_shard(class).is_none() {
             return Err(ConfigError::Invalid(InvalidConfigs::StorageClassUnavailable(class)));
         }

@@ -1,56 +1,23 @@
 //! The cluster's format level, and the levels that its brokers support (`docs/adr/0025`).
 //!
-//! Invariant: every registered broker supports the cluster's level. The same machine decides raises and registrations, so if a raise and a
+//! Invariant: every running broker supports the cluster's level. The same machine decides raises and registrations, so if a raise and a
 //! registration conflict, the later one is rejected.
 
 use std::{fmt, ops::RangeInclusive};
 
 use klamm_machine::Decision;
-use klamm_model::{BrokerId, FormatLevel, LevelTooLow, NEWER_RELEASE_PHRASE, ShardId};
+use klamm_model::{BrokerId, FormatLevel, NEWER_RELEASE_PHRASE, ShardId};
 
-use crate::{
-    Cluster, ClusterRecord, Registration, Reply,
-    topic_config::{self, Configs},
-};
+use crate::{Cluster, ClusterRecord, Registration, Reply};
 
-/// Separates a broker's version from its format levels, as in `0.1.0+levels.1-2`. Controllers of level 1 store that text without parsing
-/// it.
+/// Separates a broker's version from its format levels, as in `0.2.0+levels.4-5`.
 const LEVELS_SEPARATOR: &str = "+levels.";
 /// The most brokers that an error message lists.
 const BLOCKERS_LISTED_MAX: usize = 20;
-/// Topic configurations with the format level that each needs. A controller of a lower level would reject such a configuration, and every
-/// later change of a topic that has it.
-const TOPIC_CONFIG_LEVELS: [(&str, FormatLevel); 22] = [
-    (topic_config::EXPORT_OWNER, FormatLevel::OWNERS),
-    ("klamm.iceberg.commit.interval.ms", FormatLevel::ICEBERG),
-    ("klamm.iceberg.incompatible.schema", FormatLevel::ICEBERG),
-    ("klamm.iceberg.mode", FormatLevel::ICEBERG),
-    ("klamm.iceberg.partitioning", FormatLevel::ICEBERG),
-    ("klamm.iceberg.purge.interval.ms", FormatLevel::ICEBERG),
-    ("klamm.iceberg.retention.wait.ms", FormatLevel::ICEBERG),
-    ("klamm.iceberg.snapshot.retention.ms", FormatLevel::ICEBERG),
-    ("klamm.iceberg.generation", FormatLevel::ICEBERG_CHOICES),
-    ("klamm.iceberg.namespace", FormatLevel::ICEBERG_CHOICES),
-    ("klamm.iceberg.partition.column", FormatLevel::ICEBERG_CHOICES),
-    ("klamm.iceberg.table", FormatLevel::ICEBERG_CHOICES),
-    ("klamm.replication.factor", FormatLevel::REPLICATION_FACTORS),
-    ("klamm.validate.compressed", FormatLevel::VALIDATE_COMPRESSED),
-    ("klamm.key.schema.validation", FormatLevel::SCHEMA_REGISTRY),
-    ("klamm.key.subject.strategy", FormatLevel::SCHEMA_REGISTRY),
-    ("klamm.value.schema.validation", FormatLevel::SCHEMA_REGISTRY),
-    ("klamm.value.subject.strategy", FormatLevel::SCHEMA_REGISTRY),
-    ("errors.deadletterqueue.group.enable", FormatLevel::KAFKA_4_4_TOPIC_CONFIGS),
-    ("max.decompressed.message.bytes", FormatLevel::KAFKA_4_4_TOPIC_CONFIGS),
-    ("remote.copy.lag.bytes", FormatLevel::KAFKA_4_4_TOPIC_CONFIGS),
-    ("remote.copy.lag.ms", FormatLevel::KAFKA_4_4_TOPIC_CONFIGS),
-];
 
 /// Returns the [`Registration::version`] of a broker that supports these levels.
 pub fn version_with_levels(version: &str, levels: RangeInclusive<FormatLevel>) -> String {
-    match levels.into_inner() {
-        (FormatLevel::FIRST, FormatLevel::FIRST) => version.to_owned(),
-        (min, max) => format!("{version}{LEVELS_SEPARATOR}{min}-{max}"),
-    }
+    format!("{version}{LEVELS_SEPARATOR}{}-{}", levels.start(), levels.end())
 }
 
 impl Registration {
@@ -84,8 +51,8 @@ impl fmt::Display for UnsupportedLevel {
             ),
             false => write!(
                 f,
-                "the cluster is at format level {level}, and this broker needs at least {min}; run `klamm cluster upgrade` with an \
-                 earlier release first"
+                "the cluster is at format level {level}, and this broker needs at least {min}; stop all brokers, and start them with this \
+                 release"
             ),
         }
     }
@@ -180,6 +147,10 @@ impl Cluster {
         if level > FormatLevel::NEWEST {
             return Err(RaiseError::Unknown);
         }
+        // This is the migration of an old cluster. Its brokers have stopped, and their registrations are replaced when they return.
+        if level <= FormatLevel::OLDEST_SERVED {
+            return Ok(());
+        }
         let outdated =
             self.brokers().filter(|existing| !existing.registration.format_levels().contains(&level));
         let outdated = outdated.map(|existing| BlockingBroker {
@@ -187,25 +158,13 @@ impl Cluster {
             is_live: existing.is_live(),
             level_max: Some(*existing.registration.format_levels().end()),
         });
-        // Unregistered voters block the raise too: a controller of level 1 unregisters a broker that stops, although the cluster still
-        // depends on its disk.
+        // An unregistered voter blocks the raise too, because the cluster still depends on its disk.
         let voters = self.replicas(ShardId::CLUSTER).iter().map(|replica| replica.broker);
         let unregistered = voters.filter(|broker| self.broker(*broker).is_none());
         let unregistered =
             unregistered.map(|broker| BlockingBroker { broker, is_live: false, level_max: None });
         let blockers: Vec<_> = outdated.chain(unregistered).collect();
         if blockers.is_empty() { Ok(()) } else { Err(RaiseError::Blocked(blockers)) }
-    }
-
-    /// Checks that the cluster's format level allows the configurations that are new in `after`.
-    ///
-    /// # Errors
-    /// If one of them needs a higher level.
-    pub fn check_config_levels(&self, before: &Configs, after: &Configs) -> Result<(), LevelTooLow> {
-        let mut gained = TOPIC_CONFIG_LEVELS
-            .into_iter()
-            .filter(|(name, _)| after.contains_key(*name) && !before.contains_key(*name));
-        gained.try_for_each(|(name, needed)| self.format_level.require(needed, name))
     }
 
     pub(crate) fn decide_raise_format_level(&self, level: FormatLevel) -> Decision<ClusterRecord, Reply> {

@@ -290,6 +290,7 @@ impl Machine for Cluster {
             Command::StartMoveAttempt(_) | Command::Moved { .. } => None,
             // Brokers must be able to start, register and take shards over even when the disk is full.
             Command::Register(_)
+            | Command::RaiseFormatLevel(_)
             | Command::RecordJournalEnds(_)
             | Command::Assign(_)
             | Command::Unregister(_) => None,
@@ -314,7 +315,6 @@ impl Machine for Cluster {
             Command::AddPartitions { total, .. } => Some(64 + 12 * u64::from(total.unsigned_abs())),
             Command::AlterConfigs { .. } | Command::Configure { .. } => Some(64 + CONFIGS_BYTES_MAX as u64),
             Command::Initialize { .. }
-            | Command::RaiseFormatLevel(_)
             | Command::EnsureShards(..)
             | Command::EnsureHomedShard(..)
             | Command::EnsureSecondShard(_)

@@ -1,6 +1,6 @@
 //! The mirrors of other clusters, and their topics (`docs/adr/0045`).
 //!
-//! Invariants: There are no mirrors below [`FormatLevel::MIRRORS`]. A topic is added to its mirror before it is created, so no broker ever
+//! Invariants: A topic is added to its mirror before it is created, so no broker ever
 //! sees it as writable. A promotion is never reverted.
 
 use std::{fmt, sync::Arc};
@@ -8,7 +8,7 @@ use std::{fmt, sync::Arc};
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 use klamm_machine::Decision;
-use klamm_model::{FormatLevel, TopicId};
+use klamm_model::TopicId;
 
 use crate::{Cluster, ClusterRecord, Reply, Topic};
 
@@ -135,9 +135,6 @@ impl Cluster {
     }
 
     pub(crate) fn decide_mirror(&self, name: String, change: MirrorChange) -> Decision<ClusterRecord, Reply> {
-        if let Err(error) = self.format_level.require(FormatLevel::MIRRORS, "a mirror") {
-            return Decision::reply(Reply::LevelTooLow(error));
-        }
         let is_valid = match (self.mirrors.get(&name), &change) {
             (_, MirrorChange::Set(_)) | (Some(_), MirrorChange::Imported(..)) => true,
             (None, _) => false,

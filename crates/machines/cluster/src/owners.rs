@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use klamm_machine::Decision;
-use klamm_model::{BrokerId, FormatLevel};
+use klamm_model::BrokerId;
 
 use crate::{
     Cluster, ClusterRecord, Command, ConfigChange, ConfigError, ConfigsChange, Reply,
@@ -12,12 +12,8 @@ use crate::{
     topic_config::{CONFIGS_BYTES_MAX, Configs, InvalidConfigs, configs_bytes, configs_memory_bytes},
 };
 
-/// Release 0.1.4 checks the audience of tokens only in a cluster with this feature. Clients can't see or change it.
-const AUDIENCE_CHECK_FEATURE: &str = "klamm.audience.check";
-/// The feature that gives a cluster a put budget by default. It is hidden in the same way.
-const PUT_BUDGET_FEATURE: &str = "klamm.put.budget";
-/// The feature that makes the default budget yield to clients.
-const PUT_YIELD_FEATURE: &str = "klamm.put.yield";
+/// Hidden features without which the previous release checks no audience of tokens, and has no put budget. It may join a new cluster.
+const PREVIOUS_RELEASE_FEATURES: [&str; 3] = ["klamm.audience.check", "klamm.put.budget", "klamm.put.yield"];
 /// The feature that is the number of the highest [`Protection`] with which the cluster has run.
 const SECURED_FEATURE: &str = "klamm.secured";
 
@@ -64,10 +60,10 @@ impl Cluster {
     /// [`Command::Initialize`], so that a crash between the two can't leave a cluster without its features.
     pub fn initial_features(&self) -> Option<Command> {
         let enable = |feature: &str| (feature.to_owned(), ConfigChange::Set("1".to_owned()));
-        let features = [AUDIENCE_CHECK_FEATURE, PUT_BUDGET_FEATURE, PUT_YIELD_FEATURE];
         let unsecured = (SECURED_FEATURE.to_owned(), ConfigChange::Set("0".to_owned()));
-        let change =
-            ConfigsChange::Incremental(features.map(enable).into_iter().chain([unsecured]).collect());
+        let change = ConfigsChange::Incremental(
+            PREVIOUS_RELEASE_FEATURES.map(enable).into_iter().chain([unsecured]).collect(),
+        );
         self.id().is_none().then_some(Command::Configure { owner: ConfigOwner::Features, change })
     }
 
@@ -97,16 +93,6 @@ impl Cluster {
             .then_some(Command::Configure { owner: ConfigOwner::Features, change })
     }
 
-    /// Whether the cluster was created by a version that has a put budget by default.
-    pub fn has_default_put_budget(&self) -> bool {
-        self.configs_of(&ConfigOwner::Features).contains_key(PUT_BUDGET_FEATURE)
-    }
-
-    /// Whether the cluster was created by a version whose default put budget yields to clients (`docs/adr/0096`).
-    pub fn has_yielding_put_budget(&self) -> bool {
-        self.configs_of(&ConfigOwner::Features).contains_key(PUT_YIELD_FEATURE)
-    }
-
     /// Returns the configurations that are set for this owner itself, without inherited values.
     pub fn configs_of(&self, owner: &ConfigOwner) -> Arc<Configs> {
         self.configs.get(owner).cloned().unwrap_or_default()
@@ -120,23 +106,13 @@ impl Cluster {
     /// Returns the configurations that an owner would have after a change.
     ///
     /// # Errors
-    /// If the cluster's format level does not support this kind of owner or one of the keys, or the configurations would be too large.
+    /// If the configurations would be too large.
     pub fn configs_after(
         &self,
         owner: &ConfigOwner,
         change: &ConfigsChange,
     ) -> Result<Configs, InvalidConfigs> {
         let configs = apply_change(&self.configs_of(owner), change);
-        if matches!(owner, ConfigOwner::Group(_)) {
-            self.format_level().require(FormatLevel::CONSUMER_GROUPS, "a group configuration")?;
-            if configs.keys().any(|name| name.starts_with("klamm.share.retry.")) {
-                self.format_level().require(FormatLevel::RETRY_BACKOFF, "a share group's retry backoff")?;
-            }
-            if configs.keys().any(|name| name.starts_with("streams.")) {
-                self.format_level()
-                    .require(FormatLevel::STREAMS_GROUPS, "a streams group's configuration")?;
-            }
-        }
         if configs_bytes(&configs) > CONFIGS_BYTES_MAX {
             return Err(InvalidConfigs::OwnerTooLarge);
         }

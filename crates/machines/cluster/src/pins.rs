@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_machine::Decision;
-use klamm_model::{BrokerId, FormatLevel, PartitionId, ShardId, StorageClass};
+use klamm_model::{BrokerId, PartitionId, ShardId, StorageClass};
 
 use crate::{Cluster, ClusterRecord, Reply};
 
@@ -85,8 +85,7 @@ impl Cluster {
 
     /// Returns true if a shard can be pinned once it has partitions.
     pub(crate) fn is_pinnable(&self, shard: ShardId) -> bool {
-        self.format_level >= FormatLevel::SCALE_OUT
-            && self.class_of(shard).is_some_and(StorageClass::is_durable)
+        self.class_of(shard).is_some_and(StorageClass::is_durable)
     }
 
     pub(crate) fn may_own_shard(&self, shard: ShardId, broker: BrokerId) -> bool {

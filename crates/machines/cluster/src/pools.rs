@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use klamm_machine::Decision;
-use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
+use klamm_model::{BrokerId, ShardId, StorageClass};
 
 use crate::{
     Cluster, ClusterRecord, Command, NewTopic, Reply, ShardRole, Topic,
@@ -172,8 +172,7 @@ impl Cluster {
     }
 
     pub(crate) fn decide_homed_shard(&self, pool: Pool, home: BrokerId) -> Decision<ClusterRecord, Reply> {
-        let is_possible = self.format_level >= FormatLevel::REPLICATION_FACTORS && pool.class.has_replicas();
-        if !is_possible || self.shards_in(pool).any(|shard| self.is_homed_on(shard, home)) {
+        if !pool.class.has_replicas() || self.shards_in(pool).any(|shard| self.is_homed_on(shard, home)) {
             return Decision::reply(Reply::Done);
         }
         self.add_homed_shard(pool, home)

@@ -150,7 +150,6 @@ codec! {
         6 => EffectDone { sequence },
         7 => PartitionsAdded { topic, partitions },
         8 => ConfigsSet { topic, configs; class = None } if class.is_none(),
-        #[level(if id.is_homed() { FormatLevel::REPLICATION_FACTORS } else { FormatLevel::FIRST })]
         9 => ShardAdded(id, role),
         10 => ConfigsSet { topic, class as Present, configs },
         11 => TopicForked { topic, source, end_offsets },
@@ -168,15 +167,10 @@ codec! {
         23 => SecurityChanged(changes),
         24 => Registered(registration),
         25 => Configured { owner, configs },
-        // This tag and the following ones require format level 2.
         26 => FormatLevelRaised(level),
-        #[level(FormatLevel::SCALE_OUT)]
         27 => Pinned(pins as Sentinel),
-        #[level(FormatLevel::REPLICA_ORDER)]
         28 => ReplicasOrdered(orders),
-        #[level(FormatLevel::REPLICATION_FACTORS)]
         29 => ShardRemoved { shard, successor as Sentinel },
-        #[level(FormatLevel::SCHEMA_REGISTRY)]
         30 => Registry(change as RegistryFormat),
         31 => Mirror(name, change),
     } else Corrupt::Unknown("an unknown kind of cluster record");

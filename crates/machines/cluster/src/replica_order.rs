@@ -2,7 +2,7 @@
 //! list replicas in this order, because `kafka-reassign-partitions --verify` compares their list with the one that it requested.
 
 use klamm_machine::Decision;
-use klamm_model::{BrokerId, FormatLevel, PartitionId, TopicId};
+use klamm_model::{BrokerId, PartitionId, TopicId};
 
 use crate::{Cluster, ClusterRecord, Reply};
 
@@ -30,7 +30,7 @@ impl Cluster {
             self.partition(*partition).is_some()
                 && self.replica_orders.get(partition).is_none_or(|existing| existing[..] != brokers[..])
         });
-        if orders.is_empty() || self.format_level < FormatLevel::REPLICA_ORDER {
+        if orders.is_empty() {
             return Decision::reply(Reply::Done);
         }
         Decision::record(ClusterRecord::ReplicasOrdered(orders), Reply::Done)

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use klamm_model::FormatLevel;
 
 /// The last revocation of one principal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,9 +21,6 @@ pub struct Revocations {
 }
 
 impl Revocations {
-    /// The first level that stores revocations.
-    pub const LEVEL: FormatLevel = FormatLevel(4);
-
     /// Returns the number of the newest revocation, or 0.
     pub fn last_number(&self) -> u64 {
         self.last_number

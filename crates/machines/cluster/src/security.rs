@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use klamm_machine::{Corrupt, Decision, Format as _};
-use klamm_model::{FormatLevel, LevelTooLow};
 use klamm_security::{
     Acl, Acls, Credential, DelegationToken, Mechanism, Membership, Quota, QuotaOwner, Quotas, Rate, Roles,
     session::{EndedSessions, SessionId},
@@ -104,20 +103,6 @@ impl SecurityChange {
         ) || matches!(self, Self::SetCaps { caps, .. } if *caps == Caps::default())
     }
 
-    /// Checks that a cluster at this level may store the change.
-    ///
-    /// # Errors
-    /// If the change needs a higher level.
-    pub fn check_level(&self, level: FormatLevel) -> Result<(), LevelTooLow> {
-        match self {
-            Self::AddMember(_) | Self::RemoveMember(_) => level.require(FormatLevel::ROLES, "a role"),
-            Self::EndSession { .. } => level.require(FormatLevel::SHARED_SESSIONS, "a logout on all brokers"),
-            Self::Revoke { .. } => level.require(Revocations::LEVEL, "a revocation"),
-            Self::SetCaps { .. } => level.require(FormatLevel::TEAM_CAPS, "a team's cap"),
-            _ => Ok(()),
-        }
-    }
-
     /// Encodes the change in its persisted form, which backups also use.
     pub fn to_bytes(&self) -> Vec<u8> {
         ClusterFormat::to_bytes(self)
@@ -212,9 +197,6 @@ impl Cluster {
     }
 
     pub(crate) fn decide_security(&self, mut changes: Vec<SecurityChange>) -> Decision<ClusterRecord, Reply> {
-        if let Err(error) = changes.iter().try_for_each(|change| change.check_level(self.format_level)) {
-            return Decision::reply(Reply::LevelTooLow(error));
-        }
         changes.extend(self.token_revocations(&changes));
         match changes.is_empty() {
             true => Decision::reply(Reply::Done),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use klamm_machine::{Codec, Corrupt, Format as _, PayloadReader, PayloadWriter, SnapshotPair};
-use klamm_model::{Epoch, FormatLevel, PartitionId, ShardId, record_format_level_use};
+use klamm_model::{Epoch, FormatLevel, PartitionId, ShardId};
 
 use crate::{
     Broker, Cluster, MirrorChange, Registration, Revocation, SecurityChange, Shard, ShardRole, Topic,
@@ -32,25 +32,16 @@ const LISTENERS_KEY_TAG: u8 = 14;
 const QUOTA_KEY_TAG: u8 = 15;
 const CONFIGS_KEY_TAG: u8 = 16;
 const TOKEN_KEY_TAG: u8 = 17;
-/// Since format level 2.
 const FORMAT_LEVEL_KEY_TAG: u8 = 18;
-/// Since format level 2.
 const PINS_KEY_TAG: u8 = 19;
-/// Since format level 2.
 const REPLICA_ORDER_KEY_TAG: u8 = 20;
-/// Since format level 2.
 const REMOVED_SHARD_KEY_TAG: u8 = 21;
-/// Since format level 2. The registry's own key and value follow the kind and the version.
+/// The registry's own key and value follow the kind and the version.
 const REGISTRY_KEY_TAG: u8 = 22;
-/// Since format level 2.
 const MIRROR_KEY_TAG: u8 = 23;
-/// Since format level 3.
 const ROLE_MEMBERSHIP_KEY_TAG: u8 = 24;
-/// Since format level 3.
 const ENDED_SESSION_KEY_TAG: u8 = 25;
-/// Since format level 4.
 const REVOCATION_KEY_TAG: u8 = 26;
-/// Since format level 4.
 const CAPS_KEY_TAG: u8 = 27;
 
 fn pair_with(kind: u8, id: &[u8], write: impl FnOnce(&mut PayloadWriter)) -> SnapshotPair {
@@ -140,23 +131,19 @@ pub(crate) fn encode(cluster: &Cluster) -> Vec<SnapshotPair> {
         pairs.push(pair(REPLICAS_KEY_TAG, &shard.0.to_be_bytes(), &replicas.to_vec()));
     }
     if !cluster.pins.is_empty() {
-        record_format_level_use(FormatLevel::SCALE_OUT);
         let all: Vec<_> = cluster.pins.iter().map(|(shard, broker)| (*shard, *broker)).collect();
         pairs.push(pair(PINS_KEY_TAG, &[], &all));
     }
     for (partition, brokers) in &cluster.replica_orders {
-        record_format_level_use(FormatLevel::REPLICA_ORDER);
         pairs.push(pair(REPLICA_ORDER_KEY_TAG, &partition.to_bytes(), &brokers.to_vec()));
     }
     for (shard, floor) in &cluster.removed {
-        record_format_level_use(FormatLevel::REPLICATION_FACTORS);
         pairs.push(pair(REMOVED_SHARD_KEY_TAG, &shard.0.to_be_bytes(), floor));
     }
     for (partition, lead) in &cluster.epoch_leads {
         pairs.push(pair(EPOCH_LEAD_KEY_TAG, &partition.to_bytes(), lead));
     }
     for (key, value) in cluster.registry.snapshot() {
-        record_format_level_use(FormatLevel::SCHEMA_REGISTRY);
         pairs.push((
             [&[REGISTRY_KEY_TAG], &key[..]].concat().into(),
             [&[VALUE_VERSION], &value[..]].concat().into(),

@@ -8,7 +8,7 @@ mod table;
 
 use std::collections::BTreeMap;
 
-use klamm_model::{LevelTooLow, StorageClass};
+use klamm_model::StorageClass;
 
 pub use form::{InvalidValue, ValueType};
 pub use table::{CONFIGS, Config, ICEBERG_MODE, REPLICATION_FACTOR, STORAGE_CLASS};
@@ -106,9 +106,6 @@ pub enum InvalidConfigs {
     /// No shard has this storage class.
     #[error("storage class {} is not available: store.log names no such store", .0.name())]
     StorageClassUnavailable(StorageClass),
-    /// A configuration needs a higher format level than the cluster has.
-    #[error(transparent)]
-    FormatLevel(#[from] LevelTooLow),
 }
 
 /// Validates configurations, and returns them in their canonical form.

@@ -85,9 +85,6 @@ pub enum Request {
         retention_ms: Option<i64>,
         /// The transaction whose commit makes the offsets take effect. None if they take effect immediately.
         transaction: Option<Transaction>,
-        /// Whether the offsets win over those that other open transactions wrote earlier, whichever transaction ends last. It needs
-        /// [`klamm_model::FormatLevel::OFFSET_ORDER`].
-        keeps_write_order: bool,
         /// The offsets to commit.
         offsets: Vec<NewOffset>,
     },

@@ -88,7 +88,6 @@ impl Groups {
         group: GroupId,
         committer: Committer,
         transaction: Option<Transaction>,
-        keeps_write_order: bool,
         offsets: impl FnOnce() -> GroupOffsets,
     ) -> GroupDecision {
         let refused = self.get(group.as_str()).and_then(|known| known.commit_error(&committer));
@@ -102,10 +101,9 @@ impl Groups {
             }
             Some(Transaction { producer, .. }) => {
                 let offsets = offsets();
-                let is_ordered = keeps_write_order
-                    && offsets.iter().any(|(topic, partition, _)| {
-                        self.transactional.next_rank(&group, producer, &(topic.clone(), *partition)) > 0
-                    });
+                let is_ordered = offsets.iter().any(|(topic, partition, _)| {
+                    self.transactional.next_rank(&group, producer, &(topic.clone(), *partition)) > 0
+                });
                 GroupRecord::CommittedInTransaction { group, producer, offsets, is_ordered }
             }
         };
@@ -223,7 +221,7 @@ impl Machine for Groups {
             Request::Share(request) => self.decide_share(&request),
             Request::Streams(request) => self.decide_streams(&request, now.wall_ms),
             Request::Deliver(delivery) => self.decide_delivery(&delivery, now.wall_ms),
-            Request::Commit { group, committer, retention_ms, transaction, keeps_write_order, offsets } => {
+            Request::Commit { group, committer, retention_ms, transaction, offsets } => {
                 if let Committer::Consumer(committer) = &committer {
                     let (known, is_transactional) = (self.get(group.as_str()), transaction.is_some());
                     let checked = match known.map(|known| (known.consumer(), known.streams())) {
@@ -239,7 +237,7 @@ impl Machine for Groups {
                         return Decision::reply(Reply::Done);
                     }
                 }
-                self.commit(group, committer, transaction, keeps_write_order, || {
+                self.commit(group, committer, transaction, || {
                     to_committed_offsets(offsets, now.wall_ms, retention_ms)
                 })
             }

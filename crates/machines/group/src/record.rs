@@ -2,7 +2,7 @@
 //! `codec`.
 
 use klamm_machine::{Corrupt, Format as _, PayloadReader, PayloadWriter, Record, codec};
-use klamm_model::{FormatLevel, ProducerId, TopicId, TopicName};
+use klamm_model::{ProducerId, TopicId, TopicName};
 
 use crate::{
     CommittedOffset, ConsumerChange, Generation, GroupId, ShareChange, StreamsChange, Transaction,
@@ -120,17 +120,11 @@ codec! {
         6 => Expired { offsets, groups },
         7 => CommittedInTransaction { group, producer, offsets; is_ordered = false } if !is_ordered,
         8 => TransactionEnded { group, transaction, commit },
-        #[level(FormatLevel::FORGET_PENDING_OFFSETS)]
         9 => PendingOffsetsForgotten { topic, id },
-        #[level(FormatLevel::CONSUMER_GROUPS)]
         10 => ConsumerChanged { group, change },
-        #[level(FormatLevel::CONSUMER_GROUPS)]
         11 => Downgraded { group, generation },
-        #[level(FormatLevel::SHARE_GROUPS)]
         12 => ShareChanged { group, change },
-        #[level(FormatLevel::OFFSET_ORDER)]
         13 => CommittedInTransaction { group, producer, offsets; is_ordered = true },
-        #[level(FormatLevel::STREAMS_GROUPS)]
         14 => StreamsChanged { group, change },
     } else Corrupt::Unknown("an unknown kind of group record");
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use klamm_machine::{Codec, Corrupt, Format as _, PayloadReader, PayloadWriter, SnapshotPair};
-use klamm_model::{FormatLevel, PartitionId, TopicId, record_format_level_use};
+use klamm_model::{PartitionId, TopicId};
 
 use crate::{
     CommittedOffset, ConsumerGroup, Group, GroupId, Groups, ShareGroup, StreamsGroup, StreamsMember,
@@ -20,7 +20,6 @@ const VALUE_VERSION: u8 = 1;
 const GROUP_KEY_TAG: u8 = 0;
 const OFFSETS_KEY_TAG: u8 = 1;
 const TRANSACTIONAL_OFFSETS_KEY_TAG: u8 = 2;
-/// This key kind and the following ones require format level 2.
 const CONSUMER_GROUP_KEY_TAG: u8 = 3;
 const CONSUMER_MEMBER_KEY_TAG: u8 = 4;
 const PATTERN_MATCHES_KEY_TAG: u8 = 5;
@@ -29,9 +28,8 @@ const SHARE_GROUP_KEY_TAG: u8 = 7;
 const SHARE_MEMBER_KEY_TAG: u8 = 8;
 const SHARE_TOPIC_KEY_TAG: u8 = 9;
 const SHARE_WINDOW_KEY_TAG: u8 = 10;
-/// Replaces [`TRANSACTIONAL_OFFSETS_KEY_TAG`] for a producer whose offsets have ranks. It requires format level 3.
+/// Replaces [`TRANSACTIONAL_OFFSETS_KEY_TAG`] for a producer whose offsets have ranks.
 const RANKED_OFFSETS_KEY_TAG: u8 = 11;
-/// This key kind and the following one require format level 3.
 const STREAMS_GROUP_KEY_TAG: u8 = 12;
 const STREAMS_MEMBER_KEY_TAG: u8 = 13;
 
@@ -107,7 +105,6 @@ fn encode_streams(id: &GroupId, group: &StreamsGroup, pairs: &mut Vec<SnapshotPa
 }
 
 fn encode_share(id: &GroupId, group: &ShareGroup, pairs: &mut Vec<SnapshotPair>) {
-    record_format_level_use(FormatLevel::SHARE_GROUPS);
     pairs.push(pair(SHARE_GROUP_KEY_TAG, id, &(), &group.epoch));
     for (name, member) in group.members() {
         pairs.push(pair(SHARE_MEMBER_KEY_TAG, id, name, member));

@@ -1,7 +1,6 @@
 //! Offsets that are committed within transactions (KIP-98, KIP-447). They are pending until the transaction ends.
 //!
-//! Of several commits for one partition, the one that was written last wins, whichever transaction ends last. Between two transactions
-//! this needs format level 3, where pending offsets have ranks.
+//! Of several commits for one partition, the one that was written last wins, whichever transaction ends last.
 //!
 //! The number of each producer's last ended transaction is retained for a while, so that a late commit for it can be refused.
 
@@ -9,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use imbl::OrdMap;
 use klamm_machine::{Corrupt, Format as _, PayloadReader, PayloadWriter};
-use klamm_model::{Bug, FormatLevel, ProducerId, TopicId, TopicName, planted, record_format_level_use};
+use klamm_model::{Bug, ProducerId, TopicId, TopicName, planted};
 
 use crate::{CommittedOffset, GroupId, codec::GroupFormat};
 
@@ -36,7 +35,7 @@ impl ProducerOffsets {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct PendingOffset {
     offset: CommittedOffset,
-    /// The order among the partition's pending offsets: a higher rank was written later. Below format level 3, it is always 0.
+    /// The order among the partition's pending offsets: a higher rank was written later.
     rank: u64,
 }
 
@@ -230,7 +229,6 @@ impl TransactionalOffsets {
                     out.i32(*partition);
                     GroupFormat::put(out, &pending.offset);
                     if has_ranks {
-                        record_format_level_use(FormatLevel::OFFSET_ORDER);
                         out.u64(pending.rank);
                     }
                 }

@@ -4,7 +4,7 @@ use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use klamm_machine::{Codec, Corrupt, Format as _, PayloadReader, PayloadWriter, Record, codec};
-use klamm_model::{FormatLevel, Offset, PartitionId, ProducerId, TopicId, record_format_level_use};
+use klamm_model::{Offset, PartitionId, ProducerId, TopicId};
 use klamm_records::{BatchHeader, EndTxnMarker, HEAD_BYTES, PatchedHead, RecordIter};
 
 use crate::{Fork, MovePhase, Partition, codec::PartitionFormat};
@@ -12,9 +12,7 @@ use crate::{Fork, MovePhase, Partition, codec::PartitionFormat};
 const BATCH_TAG: u8 = 1;
 const FOREIGN_BATCH_TAG: u8 = 7;
 const TRANSACTIONAL_BATCH_TAG: u8 = 13;
-/// Since format level 2.
 const MIRRORED_BATCH_TAG: u8 = 16;
-/// Since format level 2.
 const MIRRORED_ABORTED_BATCH_TAG: u8 = 17;
 /// The size of the fields that precede a batch in its record: tag, partition id, producer expiration and length.
 const BATCH_PREFIX_BYTES: usize = 1 + PartitionId::BYTES + 8 + 4;
@@ -163,9 +161,7 @@ codec! {
         12 => Forgotten(partition),
         14 => Compacted { partition, until },
         15 => ProducersExpired { expiration_ms, partitions },
-        #[level(FormatLevel::MIRRORS)]
         18 => Skipped { partition, to },
-        #[level(FormatLevel::MIRRORS)]
         19 => Sealed(partition),
         // The constants at the top of this file are the tags of batches.
         _ => Batch(batch),
@@ -175,9 +171,6 @@ codec! {
 /// A batch's tag also encodes its flags.
 impl Codec<PartitionFormat> for StoredBatch {
     fn put(&self, out: &mut PayloadWriter) {
-        if self.is_mirrored {
-            record_format_level_use(FormatLevel::MIRRORS);
-        }
         out.u8(match self.transaction {
             Some(_) if self.is_mirrored => MIRRORED_ABORTED_BATCH_TAG,
             None if self.is_mirrored => MIRRORED_BATCH_TAG,

@@ -4,14 +4,14 @@
 //! version 4 also transactions, version 3 also moves and forks, and version 2 also foreign producers. Version 1 also lacks
 //! `forgotten_below`.
 //!
-//! From format level 4 on, a checkpoint stores a partition with many producers as if it had none, and each page of them as a pair of its
+//! A checkpoint stores a partition with many producers as if it had none, and each page of them as a pair of its
 //! own. Pages follow all partitions, and are sorted by their first producer, so that new producers change only the last chunks.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use klamm_machine::{Corrupt, Format as _, LazyPair, LazyValue, PayloadReader, PayloadWriter, codec};
-use klamm_model::{FormatLevel, PartitionId, ProducerId, record_format_level_use};
+use klamm_model::{FormatLevel, PartitionId, ProducerId};
 
 use crate::{
     MirrorProgress,
@@ -26,7 +26,6 @@ const VERSION_2: u8 = 2;
 const VERSION_3: u8 = 3;
 const VERSION_4: u8 = 4;
 const VERSION_5: u8 = 5;
-/// Since format level 2.
 const VERSION: u8 = 6;
 
 /// A partition with more producers than this stores them in pages.
@@ -42,8 +41,9 @@ codec! {
     struct BatchMetadata { base_sequence, last_sequence, base_offset, last_offset, append_time_ms }
 }
 
+/// A checkpoint from before the migration has no pages, and is still compared with the state that its journal replays.
 fn has_pages(partition: &Partition, level: FormatLevel) -> bool {
-    level >= FormatLevel::PRODUCER_PAGES && partition.producers.len() > INLINE_PRODUCERS_MAX
+    level >= FormatLevel::OLDEST_SERVED && partition.producers.len() > INLINE_PRODUCERS_MAX
 }
 
 /// See [`klamm_machine::Machine::lazy_snapshot`].
@@ -75,7 +75,6 @@ impl LazyValue for Partition {
 
 impl LazyValue for ProducerPage {
     fn encode(&self, _: FormatLevel) -> Bytes {
-        record_format_level_use(FormatLevel::PRODUCER_PAGES);
         let mut out = PayloadWriter::default();
         out.u8(PAGE_VERSION);
         put_producers(&mut out, &Vec::from_iter(self.0.values()), VERSION);
@@ -142,7 +141,6 @@ fn encode_with(partition: &Partition, producers: &[&Producer]) -> Bytes {
         PartitionFormat::put(&mut out, &partition.transactions);
     }
     if version >= VERSION {
-        record_format_level_use(FormatLevel::MIRRORS);
         PartitionFormat::put(&mut out, &partition.mirrored);
     }
     PartitionFormat::put(&mut out, &partition.epochs);

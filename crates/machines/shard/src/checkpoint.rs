@@ -204,7 +204,7 @@ impl Checkpoint {
 
     /// Returns true if the checkpoint's chunk hashes match this machine's state, in the layout of any format level.
     pub(crate) fn matches_state<M: Machine>(&self, machine: &M) -> bool {
-        [FormatLevel::FIRST, FormatLevel::PRODUCER_PAGES].into_iter().any(|level| {
+        [FormatLevel::FIRST, FormatLevel::OLDEST_SERVED].into_iter().any(|level| {
             let state = StateCache::default().prepare(machine, level);
             state.encode().map(|chunk| hash(&chunk)).eq(self.chunks.iter().map(|chunk| chunk.hash))
         })

@@ -11,7 +11,7 @@ use futures_util::{
 use klamm_env::{Backoff, LogLimit};
 use klamm_machine::Machine;
 use klamm_model::{ShardId, Slot};
-use klamm_store::{Merge, SegmentError, SegmentId, SegmentInfo, Segments, ShardStore};
+use klamm_store::{Merge, MergeKind, SegmentError, SegmentId, SegmentInfo, Segments, ShardStore};
 use tokio::{
     sync::{Semaphore, oneshot},
     time::Sleep,
@@ -122,7 +122,7 @@ impl SegmentCleaner {
             self.job = Some(
                 async move {
                     let _permit = OptionFuture::from(permits.map(Semaphore::acquire_owned)).await;
-                    let result = segments.merge(&merge).await;
+                    let result = segments.merge(&merge, MergeKind::Copy).await;
                     CleanerOutcome::Merged(merge, result)
                 }
                 .boxed(),
@@ -131,7 +131,7 @@ impl SegmentCleaner {
             && let Some(merge) = view.plan_combination(trimmed, file_bytes)
         {
             let combine = async move {
-                match segments.combine(&merge).await {
+                match segments.merge(&merge, MergeKind::Combine).await {
                     Ok(info) => CleanerOutcome::Combined(merge, info),
                     failed => CleanerOutcome::Merged(merge, failed),
                 }
@@ -151,7 +151,7 @@ impl SegmentCleaner {
         };
         let segments = Arc::clone(&self.segments);
         let reorder = async move {
-            match segments.reorder(&merge).await {
+            match segments.merge(&merge, MergeKind::Reorder).await {
                 Ok(info) => {
                     let _ = request.done.send(());
                     CleanerOutcome::Reordered(merge, info)
@@ -228,9 +228,7 @@ impl SegmentCleaner {
                     tracing::info!(shard = self.shard.0, segments, bytes, merges, "segments merged");
                 }
             }
-            CleanerOutcome::Merged(_, Err(SegmentError::Damaged { id, what }))
-                if self.segments.is_newer(id) =>
-            {
+            CleanerOutcome::Merged(_, Err(SegmentError::TooNew { id, what })) => {
                 tracing::error!(shard = self.shard.0, segment = %id, "{what}; the segment is not merged");
                 view.merge_failed(Some(id));
             }

@@ -27,9 +27,9 @@ pub struct FollowError {
 }
 
 impl FollowError {
-    /// Classifies an error that reading from `store` returned.
-    pub(crate) fn new(error: RecoverError, store: &ShardStore) -> Self {
-        Self { fault: error.fault(store), error }
+    /// Classifies an error of a read.
+    pub(crate) fn new(error: RecoverError) -> Self {
+        Self { fault: error.fault(), error }
     }
 
     /// Returns true if a later release wrote the shard. In that case, the state that was read so far can never catch up.
@@ -45,7 +45,7 @@ impl<M: Machine> Follower<M> {
     /// If the store does not respond, or its data can't be decoded.
     pub async fn load(store: ShardStore) -> Result<Self, FollowError> {
         let mut follower = Self { store, machine: M::default(), next: Slot(0) };
-        follower.reload().await.map_err(|error| FollowError::new(error, &follower.store))?;
+        follower.reload().await.map_err(FollowError::new)?;
         Ok(follower)
     }
 
@@ -54,7 +54,7 @@ impl<M: Machine> Follower<M> {
     /// # Errors
     /// As [`Self::load`], or if the journal has lost entries.
     pub async fn load_checked(store: ShardStore, evidence: Evidence) -> Result<Self, FollowError> {
-        evidence.checked_tail(&store).await.map_err(|error| FollowError::new(error, &store))?;
+        evidence.checked_tail(&store).await.map_err(FollowError::new)?;
         Self::load(store).await
     }
 
@@ -74,7 +74,7 @@ impl<M: Machine> Follower<M> {
     /// # Errors
     /// As [`Self::load`].
     pub async fn advance(&mut self) -> Result<(), FollowError> {
-        self.read_or_reload().await.map_err(|error| FollowError::new(error, &self.store))
+        self.read_or_reload().await.map_err(FollowError::new)
     }
 
     async fn read_or_reload(&mut self) -> Result<(), RecoverError> {
@@ -105,7 +105,7 @@ impl<M: Machine> Follower<M> {
                 Ok(None) | Err(RecoverError::Read(ReadError::Trimmed { .. })) => {
                     return self.advance().await;
                 }
-                Err(error) => return Err(FollowError::new(error, &self.store)),
+                Err(error) => return Err(FollowError::new(error)),
             }
         }
         Ok(())
@@ -166,7 +166,8 @@ impl<M: Machine> Follower<M> {
             self.next = self.next.next();
         }
         // These entries are never read again, so let the store release them from memory.
-        let read = self.store.segments.begin(Epoch(0), self.next, Vec::new()).await;
+        let read =
+            self.store.segments.begin(Epoch(0), self.next, Box::pin(futures_util::stream::empty())).await;
         read.map_err(|error| ReadError::Io(error.to_string()))?;
         Ok(Some(bytes))
     }

@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
-use klamm_store::{Fault, ShardStore};
+use klamm_store::Fault;
 
 use crate::recovery::RecoverError;
 
@@ -18,9 +18,9 @@ impl Halt {
         Self { load_error: None }
     }
 
-    /// Classifies a permanent failure to load the shard from `store`.
-    pub(crate) fn load_failed(error: RecoverError, store: &ShardStore) -> Self {
-        let fault = error.fault(store);
+    /// Classifies a permanent failure to load the shard.
+    pub(crate) fn load_failed(error: RecoverError) -> Self {
+        let fault = error.fault();
         Self { load_error: Some((Arc::new(error), fault)) }
     }
 

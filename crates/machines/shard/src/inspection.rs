@@ -103,7 +103,7 @@ async fn read_until_stable<M: Machine>(
             Err(error) => Err(error.clone()),
         };
         if findings.as_ref().is_ok_and(Vec::is_empty) || findings == previous || retries == REREADS_MAX {
-            return result.map_err(|error| FollowError::new(error, store));
+            return result.map_err(FollowError::new);
         }
         (previous, retries) = (findings, retries + 1);
     }
@@ -122,7 +122,7 @@ async fn read<M: Machine>(
         checkpoint.init_segment_store(store, tail.next.epoch).await??;
         slot = head.slot;
     } else {
-        store.segments.begin(tail.next.epoch, slot, Vec::new()).await?;
+        store.segments.begin(tail.next.epoch, slot, Box::pin(futures_util::stream::empty())).await?;
     }
     let sealed = machine.clone();
     let entries = tail.next.slot.0.saturating_sub(slot.0);
@@ -133,10 +133,10 @@ async fn read<M: Machine>(
         batch.into_iter().try_for_each(|entry| following::replay(&mut machine, entry))?;
     }
     let (live, segments) =
-        (checks.map(|checks| (checks.live)(&machine)), store.segments.list_compressed().await?);
+        (checks.map(|checks| (checks.live)(&machine)), store.segments.list_except(&[]).await?);
     let is_dead = |info: &&CompressedSegment| live.as_ref().is_some_and(|live| !live.needs(info));
     let dead: Vec<_> = segments.iter().filter(is_dead).map(|info| info.id).collect();
-    let storage = store.segments.check_except(&dead).await?;
+    let storage = store.segments.check(&dead).await?;
     let gaps = checks.map(|checks| (checks.gaps)(&sealed, &machine, &segments)).unwrap_or_default();
     Ok(ShardInspection { machine, entries, storage, gaps, tail })
 }

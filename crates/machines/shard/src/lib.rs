@@ -37,9 +37,8 @@ pub use halt::Halt;
 pub use handle::{Ack, ReadyError, Shard, ShardError, ShardProgress, ShardState};
 pub use image::{Image, ImageView, Observer};
 pub use inspection::{ShardInspection, inspect, inspect_partitions};
-pub use klamm_store::internal::HeldCounts;
-#[doc(hidden)]
-pub use klamm_store::internal::Lifetime;
+pub use klamm_store::HeldCounts;
+pub use klamm_store::Lifetime;
 pub use klamm_store::{
     Admission, BlobError, DriverError, Keep, Replication, ShardStore, StagedLocation, Staging, StagingWriter,
 };

@@ -45,7 +45,7 @@ impl ReadReplica {
     /// If the store fails, or the owner trims the journal during the load.
     pub async fn load(store: ShardStore, tail_bytes: usize) -> Result<Self, FollowError> {
         let tail = store.journal.tail().await;
-        let Tail { head, next, .. } = tail.map_err(|error| FollowError::new(error.into(), &store))?;
+        let Tail { head, next, .. } = tail.map_err(|error| FollowError::new(error.into()))?;
         let (partitions, view) = Partitions::new(Arc::clone(&store.segments), tail_bytes);
         let mut replica = Self {
             store,
@@ -59,7 +59,7 @@ impl ReadReplica {
             chunks: LoadedChunkRanges::default(),
         };
         if let Some(head) = head {
-            replica.restore(head).await.map_err(|error| FollowError::new(error, &replica.store))?;
+            replica.restore(head).await.map_err(FollowError::new)?;
         }
         replica.advance_to(next.slot).await?;
         Ok(replica)
@@ -85,7 +85,7 @@ impl ReadReplica {
     /// # Errors
     /// As [`Self::load`]. The view stays correct as of an earlier slot. To continue, load a new replica.
     pub async fn advance_to(&mut self, end: Slot) -> Result<(), FollowError> {
-        self.publish_entries_below(end).await.map_err(|error| FollowError::new(error, &self.store))
+        self.publish_entries_below(end).await.map_err(FollowError::new)
     }
 
     async fn publish_entries_below(&mut self, end: Slot) -> Result<(), RecoverError> {
@@ -128,7 +128,7 @@ impl ReadReplica {
             let is_updated = self.sealed > Slot(0)
                 && checkpoint.update_segment_store(&self.store, &mut self.chunks).await??;
             let segments = if is_updated {
-                self.store.segments.list_compressed().await?
+                self.store.segments.list_except(&[]).await?
             } else {
                 self.open_segments(&checkpoint).await?
             };
@@ -147,7 +147,7 @@ impl ReadReplica {
     ) -> Result<Vec<CompressedSegment>, RecoverError> {
         // No owner has epoch 0, so the store reports a deleted segment as `Gone` rather than as data loss.
         self.chunks = checkpoint.init_segment_store(&self.store, Epoch(0)).await??;
-        Ok(self.store.segments.list_compressed().await?)
+        Ok(self.store.segments.list_except(&[]).await?)
     }
 }
 

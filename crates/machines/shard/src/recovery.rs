@@ -73,13 +73,13 @@ pub(crate) enum RecoverError {
 }
 
 impl RecoverError {
-    /// Classifies an error that loading from `store` returned.
-    pub(crate) fn fault(&self, store: &ShardStore) -> Fault {
+    /// Classifies the error.
+    pub(crate) fn fault(&self) -> Fault {
         match self {
-            Self::Acquire(error) => Fault::of_takeover(error, &*store.journal),
-            Self::Read(error) => Fault::of_read(error, &*store.journal),
-            Self::Segment(error) => Fault::of_segment(error, &*store.segments),
-            Self::Snapshot(LoadError::Store(error)) => Fault::of_snapshot(error, &*store.snapshots),
+            Self::Acquire(error) => error.fault(),
+            Self::Read(error) => error.fault(),
+            Self::Segment(error) => error.fault(),
+            Self::Snapshot(LoadError::Store(error)) => error.fault(),
             Self::Snapshot(LoadError::Corrupt(corrupt)) | Self::Record(_, corrupt) => {
                 Fault::undecodable(corrupt.is_newer())
             }
@@ -162,9 +162,9 @@ async fn load<M: Machine, V: View<M>>(
         (machine, slot) = (restored, checkpoint.slot);
         referenced_chunks.extend(checkpoint.names());
     } else {
-        store.segments.begin(ownership.epoch, slot, Vec::new()).await?;
+        store.segments.begin(ownership.epoch, slot, Box::pin(futures_util::stream::empty())).await?;
     }
-    let segments = store.segments.list_compressed().await?;
+    let segments = store.segments.list_except(&[]).await?;
     check_segments(&*store.journal, ownership, slot, &segments).await?;
     let trimmed = slot;
     if planted(Bug::DropTailOnCheckpoint) && start.is_some() {

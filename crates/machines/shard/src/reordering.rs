@@ -48,7 +48,7 @@ impl Reorderer {
         let cold_below = self.horizon.advance(now, shard.durable(), self.age);
         let segment = match partitions.segment_store().next_unsorted(self.next..cold_below).await {
             Ok(Some(segment)) => segment,
-            Err(SegmentError::Damaged { id, .. }) => {
+            Err(SegmentError::Damaged { id, .. } | SegmentError::TooNew { id, .. }) => {
                 self.next = id.first.next();
                 return true;
             }

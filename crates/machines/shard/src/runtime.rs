@@ -201,9 +201,9 @@ async fn take_over<M: Machine, V: View<M>>(
                 );
                 return Ok(loaded);
             }
-            Err(error) if !error.fault(&context.store).is_transient() => {
+            Err(error) if !error.fault().is_transient() => {
                 tracing::error!(shard = shard.0, %error, "the shard is halted and serves nothing");
-                return Err(ShardState::Halted(Halt::load_failed(error, &context.store)));
+                return Err(ShardState::Halted(Halt::load_failed(error)));
             }
             Err(error) if only_at.is_some() => {
                 tracing::info!(shard = shard.0, %error, "the shard is left to others");

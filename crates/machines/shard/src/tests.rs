@@ -67,6 +67,13 @@ fn memory_store() -> ShardStore {
     MemoryStore::open(SHARD)
 }
 
+/// Like [`serve`], for an owner that combines no segments.
+async fn serve_without_combining(store: &ShardStore, file_bytes: u64) -> RunningShard {
+    let (partitions, mut view) = Partitions::new(Arc::clone(&store.segments), 0);
+    view.postpones_combining = true;
+    start(Env::os(), store, file_bytes, partitions, view).await
+}
+
 async fn serve(store: &ShardStore, file_bytes: u64, tail_bytes: usize) -> RunningShard {
     serve_in(Env::os(), store, file_bytes, tail_bytes).await
 }

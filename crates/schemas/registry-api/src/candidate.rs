@@ -74,20 +74,13 @@ pub(crate) struct SchemaForm {
 
 impl CandidateSchema {
     /// Applies the stricter validation for new schemas, if `subject` has `validateNewSchemas`. Imports skip it.
-    pub(crate) fn check_as_new(
-        &self,
-        call: &RequestContext,
-        registry: &Registry,
-        subject: &str,
-    ) -> Result<()> {
-        let cause = match call.host.check_strictness_supported() {
-            Ok(()) if registry.strictness(subject) != Some(true) => return Ok(()),
-            Ok(()) => "the subject has validateNewSchemas",
-            Err(_) => "defaults are checked until `klamm cluster upgrade` has raised the format level",
-        };
-        self.schema
-            .check_as_new()
-            .map_err(|reason| Code::InvalidSchema.with(format!("Invalid schema: {reason} ({cause})")))
+    pub(crate) fn check_as_new(&self, registry: &Registry, subject: &str) -> Result<()> {
+        if registry.strictness(subject) != Some(true) {
+            return Ok(());
+        }
+        self.schema.check_as_new().map_err(|reason| {
+            Code::InvalidSchema.with(format!("Invalid schema: {reason} (the subject has validateNewSchemas)"))
+        })
     }
 }
 

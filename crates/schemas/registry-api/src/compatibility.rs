@@ -34,7 +34,7 @@ pub(crate) async fn test(call: &RequestContext<'_>, subject: &str, number: Optio
     };
     let candidate = || {
         let candidate = submitted.to_candidate(call, &registry, &subject, None, false)?;
-        candidate.check_as_new(call, &registry, &subject).map(|()| candidate)
+        candidate.check_as_new(&registry, &subject).map(|()| candidate)
     };
     let reasons = match offload(call.host, candidate).await {
         Ok(candidate) => incompatibilities(call, &registry, &candidate.schema, &subject, &versions).await,

@@ -54,13 +54,6 @@ pub trait Host: Send + Sync {
     fn audit(&self, change: &str, subject: &str);
     /// Returns the wall-clock time in milliseconds.
     fn now_ms(&self) -> i64;
-    /// Checks that the cluster can store the setting `validateNewSchemas`. Until it can, every new schema is checked strictly.
-    ///
-    /// # Errors
-    /// If the cluster's format level is too low.
-    fn check_strictness_supported(&self) -> Result<(), HostError> {
-        Ok(())
-    }
     /// Returns the cluster id, which `/v1/metadata/id` reports.
     fn cluster_id(&self) -> Option<String> {
         None

@@ -172,7 +172,7 @@ async fn plan_registration(
         Preconditions::default()
     } else {
         if !copies_latest {
-            offload(call.host, || candidate.check_as_new(call, registry, subject)).await?;
+            offload(call.host, || candidate.check_as_new(registry, subject)).await?;
         }
         let level = registry.level(subject);
         let versions: Vec<_> = registry.versions_to_check(subject, level).collect();

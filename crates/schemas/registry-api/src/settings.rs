@@ -71,16 +71,12 @@ pub(crate) async fn set_config(call: &RequestContext<'_>, scope: &str) -> Result
 
 async fn set_strictness(call: &RequestContext<'_>, scope: &str, is_strict: Option<bool>) -> Result<()> {
     let registry = call.caught_up_image().await?;
-    match call.host.check_strictness_supported() {
-        Err(error) if is_strict == Some(false) => Err(Code::Unprocessable.with(error.to_string())),
-        Ok(()) if registry.own_strictness(scope) != is_strict => {
-            let command = Command::SetStrictness { scope: scope.to_owned(), is_strict };
-            let change = format!("set validateNewSchemas={}", json!(is_strict));
-            call.submit_and_audit(command, scope, &change).await.map(drop)
-        }
-        // The scope has this value already, or the cluster is strict for all scopes.
-        _ => Ok(()),
+    if registry.own_strictness(scope) == is_strict {
+        return Ok(());
     }
+    let command = Command::SetStrictness { scope: scope.to_owned(), is_strict };
+    let change = format!("set validateNewSchemas={}", json!(is_strict));
+    call.submit_and_audit(command, scope, &change).await.map(drop)
 }
 
 /// DELETE /config[/{scope}]

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use klamm_machine::{Codec, Corrupt, Format as _, PayloadReader, PayloadWriter, codec};
-use klamm_model::{FormatLevel, record_format_level_use};
 
 use crate::{
     codec::RegistryFormat,
@@ -56,17 +55,8 @@ impl Edit {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change(pub(crate) Vec<Edit>);
 
-impl Change {
-    /// Returns the lowest format level at which the change may be stored.
-    pub fn format_level(&self) -> FormatLevel {
-        let sets_strictness = self.0.iter().any(|edit| matches!(edit, Edit::Strictness { .. }));
-        if sets_strictness { FormatLevel::SCHEMA_STRICTNESS } else { FormatLevel::SCHEMA_REGISTRY }
-    }
-}
-
 impl Codec<RegistryFormat> for Change {
     fn put(&self, out: &mut PayloadWriter) {
-        record_format_level_use(self.format_level());
         RegistryFormat::put(out, &self.0);
     }
 

@@ -44,7 +44,7 @@ pub enum Command {
         /// Whether [`Mode::Import`] may be set even though the scope already has versions.
         force: bool,
     },
-    /// Sets or removes a scope's `validateNewSchemas`. It needs [`klamm_model::FormatLevel::SCHEMA_STRICTNESS`].
+    /// Sets or removes a scope's `validateNewSchemas`.
     SetStrictness {
         /// A subject or a context.
         scope: String,

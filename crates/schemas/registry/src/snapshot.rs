@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use klamm_machine::{Corrupt, Format as _, SnapshotPair};
-use klamm_model::{FormatLevel, record_format_level_use};
 
 use crate::{change::Edit, codec::RegistryFormat, state::Registry};
 
@@ -16,10 +15,6 @@ impl Registry {
     pub fn snapshot(&self) -> Vec<SnapshotPair> {
         if self.revision() == 0 {
             return Vec::new();
-        }
-        record_format_level_use(FormatLevel::SCHEMA_REGISTRY);
-        if !self.0.strictness.is_empty() {
-            record_format_level_use(FormatLevel::SCHEMA_STRICTNESS);
         }
         let contents = self.0.contents.values().cloned().map(Edit::Content);
         let versions =

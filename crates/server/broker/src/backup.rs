@@ -1,4 +1,4 @@
-//! The private API for backup and restore (`klamm-backup-api`, `docs/adr/0026`). Its key is not an [`ApiKey`](klamm_protocol::ApiKey), so
+//! The private API for backup and restore (`klamm_api::backup`, `docs/adr/0026`). Its key is not an [`ApiKey`](klamm_protocol::ApiKey), so
 //! it has its own dispatch.
 //!
 //! Contract: every call needs ClusterAction or Alter on the cluster, and restore calls need Alter. Records, offsets, tables and exported
@@ -22,7 +22,7 @@ mod topics;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use klamm_backup_api::{self as api, Call, Envelope, Failure, PartitionKey};
+use klamm_api::backup::{self as api, Call, Envelope, Failure, PartitionKey};
 use klamm_model::{PartitionId, TopicId};
 use prost::Message;
 

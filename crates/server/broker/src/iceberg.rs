@@ -21,7 +21,7 @@ use crate::{
     request::private_api::{self, Caller, PrivateApi, Response},
 };
 
-/// The key and version of the private API for Iceberg tables. `klamm-iceberg-api` defines its messages.
+/// The key and version of the private API for Iceberg tables. `klamm_api::iceberg` defines its messages.
 pub const API: (i16, i16) = klamm_protocol::PrivateApiKey::Iceberg.with_version();
 /// ApiVersions lists the API only for clients with this id.
 pub const CLIENT_ID: &str = klamm_protocol::PrivateApiKey::Iceberg.client_name();

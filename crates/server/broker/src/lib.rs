@@ -95,7 +95,6 @@ pub use request::context::ResponseAction;
 pub use request::error_response::error_response;
 pub use request::in_process::IN_PROCESS_ADDRESS;
 pub use request::listener::{Listener, Listeners, LoginConfig, Sasl, TokenValidator};
-#[doc(hidden)]
 pub use request::response_memory::{Recipient, ResponseReader};
 pub use request::service::RequestService;
 pub use request::session::Session;

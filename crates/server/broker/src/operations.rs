@@ -5,7 +5,6 @@
 mod disruption;
 mod judgement;
 
-use klamm_model::FormatLevel;
 use prost::Message;
 
 pub use self::judgement::{Removal, Verdict};
@@ -55,12 +54,9 @@ pub struct Response {
     /// The response to `may_stop`.
     #[prost(message, optional, tag = "2")]
     pub verdict: Option<Verdict>,
-    /// The response to `placement`. It is empty if the cluster has no replicas, or its level is too low.
+    /// The response to `placement`. It is empty if the cluster has no replicas.
     #[prost(message, repeated, tag = "3")]
     pub disks: Vec<DiskPlan>,
-    /// The advice for a cluster whose format level allows no stored placement.
-    #[prost(string, optional, tag = "4")]
-    pub level_too_low: Option<String>,
     /// The response to `health`.
     #[prost(message, optional, tag = "5")]
     pub health: Option<Health>,
@@ -112,9 +108,6 @@ async fn respond(Caller { broker, principal, peer }: Caller, request: Request) -
     else {
         return Response::default();
     };
-    if let Err(error) = image.format_level().require(FormatLevel::STORED_PLACEMENT, "placement by size") {
-        return Response { level_too_low: Some(error.to_string()), ..Response::default() };
-    }
     if is_balance {
         audit::disks_balanced(&broker.audit, &principal, peer);
     }

@@ -16,8 +16,8 @@ use axum::{
     response::{IntoResponse, Response},
     routing::any,
 };
+use klamm_api::iceberg::{Error, Failure, IcebergClient, Namespace, TableName};
 use klamm_broker::{Operation, Resource};
-use klamm_iceberg_api::{Error, Failure, IcebergClient, Namespace, TableName};
 use serde::Deserialize;
 use serde_json::json;
 

@@ -90,7 +90,7 @@ const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(30);
 type LazyRouter = LazyLock<Router, Box<dyn FnOnce() -> Router + Send>>;
 
 /// Returns the last known status of the Iceberg exports that this broker runs.
-pub type IcebergMetrics = Arc<dyn Fn() -> Vec<klamm_iceberg_api::TableStatus> + Send + Sync>;
+pub type IcebergMetrics = Arc<dyn Fn() -> Vec<klamm_api::iceberg::TableStatus> + Send + Sync>;
 
 /// The HTTP server. Dropping it stops the server.
 pub struct Http {

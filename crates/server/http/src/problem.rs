@@ -8,11 +8,11 @@ use axum::{
     http::{StatusCode, header},
     response::{IntoResponse, Response},
 };
-use klamm_access_api::{Error as AccessError, Failure as AccessFailure};
+use klamm_api::access::{Error as AccessError, Failure as AccessFailure};
+use klamm_api::iceberg::{Error as IcebergError, Failure as IcebergFailure};
+use klamm_api::mirror::{Error as MirrorError, FailureKind};
 use klamm_broker::LoginError;
 use klamm_client::{Error, ErrorCode, FilterError};
-use klamm_iceberg_api::{Error as IcebergError, Failure as IcebergFailure};
-use klamm_mirror_api::{Error as MirrorError, FailureKind};
 use klamm_registry_client::Error as RegistryError;
 use serde::Serialize;
 use utoipa::{

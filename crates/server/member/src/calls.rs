@@ -1,8 +1,7 @@
 //! The calls between brokers for cluster membership, and their encodings.
 //!
-//! The layouts of format level 1 are fixed, and brokers of that level reject trailing bytes. From [`FormatLevel::CALL_FIELDS`] on, a call
-//! may end with a Protocol Buffers message, such as [`HeartbeatExtensions`]. Readers skip unknown fields, so a field that is safe to ignore
-//! needs no new format level.
+//! A call's layout is fixed, but may end with a Protocol Buffers message, such as [`HeartbeatExtensions`]. Readers skip unknown fields, so a
+//! field that is safe to ignore needs no new format level.
 
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use klamm_broker::CALL_KIND_MIN;
 use klamm_cluster::{ClusterFormat, IdTaken, Registration};
 use klamm_env::ClockAgreement;
 use klamm_machine::{Codec, Corrupt, Format, PayloadReader, PayloadWriter, codec};
-use klamm_model::{BrokerId, Epoch, FormatLevel, Replica, ShardId, Slot, record_format_level_use};
+use klamm_model::{BrokerId, Epoch, Replica, ShardId, Slot};
 use klamm_peer::{Raw, Repeated};
 use prost::Message;
 
@@ -42,29 +41,38 @@ klamm_peer::calls! {
         Succeed = 6: () => (),
         /// From the controller: prepare to take these shards over from another broker. Without shards, it is a crash detector's keepalive.
         Prepare = 7: Repeated<ShardId> => (),
-        /// Between this release and those up to 0.1.3: check whether the stores respond.
-        CheckStores = 8: () => CheckStoresResponse,
         /// To the controller: the replicas of the Raft groups that the caller leads.
         ReportReplicas = 9: Repeated<(ShardId, Vec<Replica>)> => (),
-        /// To every broker: exchange reports. Releases up to 0.1.3 refuse it.
+        /// To every broker: exchange reports.
         Probe = 10: Reports => Reports,
-        /// Returns the request, as a test of bandwidth. Releases up to 0.1.3 refuse it.
+        /// Returns the request, as a test of bandwidth.
         Echo = 11: Raw => Raw,
     }
 }
 
 codec! {
     in CallFormat;
-    struct Heartbeat { incarnation, next, silence, store_wait, fields as Extension }
+    struct Heartbeat { incarnation, next, silence, reserved, fields }
     struct HeartbeatResponse { status, time }
     enum HeartbeatStatus {
         0 => State(slot),
-        #[level(FormatLevel::CALL_FIELDS)]
         2 => Unconfirmed(slot),
         1 | 3.. => Unknown,
     };
     struct ServedShard { shard, epoch, handovers }
     convert Duration => u64 { put: |time| time.as_millis() as u64, get: |millis| Ok(Self::from_millis(millis)) }
+}
+
+impl Codec<CallFormat> for HeartbeatExtensions {
+    const BYTES_MIN: usize = 0;
+
+    fn put(&self, out: &mut PayloadWriter) {
+        out.raw(&self.encode_to_vec());
+    }
+
+    fn get(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        Codec::<Extension>::get(input).map(Option::unwrap_or_default)
+    }
 }
 
 impl Codec<CallFormat> for Reports {
@@ -87,7 +95,6 @@ impl<M: Message + Default> Codec<Extension> for Option<M> {
 
     fn put(&self, out: &mut PayloadWriter) {
         if let Some(fields) = self {
-            record_format_level_use(FormatLevel::CALL_FIELDS);
             out.raw(&fields.encode_to_vec());
         }
     }
@@ -101,21 +108,21 @@ impl<M: Message + Default> Codec<Extension> for Option<M> {
     }
 }
 
-/// The fields that were added to [`Heartbeat`] after format level 1.
+/// The fields at the end of a [`Heartbeat`].
 #[derive(PartialEq, Eq, Message)]
 pub(crate) struct HeartbeatExtensions {
     /// The sender's wall clock time in milliseconds, excluding recent clock steps.
-    #[prost(int64, optional, tag = "1")]
-    pub(crate) wall_ms: Option<i64>,
+    #[prost(int64, tag = "1")]
+    pub(crate) wall_ms: i64,
     /// The write load of each partition shard that the sender serves.
     #[prost(message, repeated, tag = "2")]
     pub(crate) loads: Vec<ShardLoad>,
-    /// Whether the sender can read [`HeartbeatResponseExtensions`]. Release 0.1.2 rejects a response that has them.
+    /// Always set. Otherwise a controller of the previous release omits the [`HeartbeatResponseExtensions`].
     #[prost(bool, tag = "3")]
     pub(crate) reads_fields: bool,
 }
 
-/// The fields that follow a [`HeartbeatStatus`] if the heartbeat set `reads_fields`.
+/// The fields that follow a [`HeartbeatStatus`].
 #[derive(PartialEq, Eq, Message)]
 struct HeartbeatResponseExtensions {
     /// The wall time on which a majority of the brokers agree, in milliseconds.
@@ -148,10 +155,9 @@ pub(crate) struct Heartbeat {
     pub(crate) next: Slot,
     /// The time since the sender sent its last heartbeat that got a response.
     pub(crate) silence: Duration,
-    /// The longest time that one of the sender's shards has currently been waiting for its store. Only controllers up to 0.1.3 use it.
-    pub(crate) store_wait: Duration,
-    /// The extension fields, or `None` below [`FormatLevel::CALL_FIELDS`].
-    pub(crate) fields: Option<HeartbeatExtensions>,
+    /// Zero. No release that this one works with reads it.
+    pub(crate) reserved: u64,
+    pub(crate) fields: HeartbeatExtensions,
 }
 
 /// The controller's verdict on a heartbeat.
@@ -159,7 +165,7 @@ pub(crate) struct Heartbeat {
 pub(crate) enum HeartbeatStatus {
     /// The sender is registered, and the controller's metadata has all entries below this slot.
     State(Slot),
-    /// Like `State`, but from a controller that may have been replaced. Sent only in response to a heartbeat with fields.
+    /// Like `State`, but from a controller that may have been replaced.
     Unconfirmed(Slot),
     /// The controller does not know this broker, or has fenced it.
     Unknown,
@@ -242,21 +248,6 @@ pub(crate) struct ServedShard {
     pub(crate) handovers: u32,
 }
 
-/// The response to `CheckStores`: whether the broker's stores respond to it.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct CheckStoresResponse(pub(crate) bool);
-
-impl Codec<CallFormat> for CheckStoresResponse {
-    fn put(&self, out: &mut PayloadWriter) {
-        out.u8(self.0.into());
-    }
-
-    fn get(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        let respond = input.u8()? == 1;
-        input.finish().map(|()| Self(respond))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::fmt::Debug;
@@ -275,46 +266,36 @@ mod tests {
         assert!(decode::<T>(&[&written[..], &[0]].concat()).is_err(), "one byte too many");
     }
 
-    fn heartbeat(wall_ms: Option<i64>) -> Heartbeat {
+    fn heartbeat(wall_ms: i64) -> Heartbeat {
         let loads = vec![ShardLoad { shard: 1, epoch: 2, appended_bytes: 3 }];
         Heartbeat {
             incarnation: [7; 16],
             next: Slot(9),
             silence: Duration::from_millis(2500),
-            store_wait: Duration::from_secs(1),
-            fields: wall_ms.is_some().then_some(HeartbeatExtensions { wall_ms, loads, reads_fields: true }),
+            reserved: 0,
+            fields: HeartbeatExtensions { wall_ms, loads, reads_fields: true },
         }
     }
 
     #[test]
-    fn fields_extend_the_first_layout_and_unknown_ones_are_skipped() {
-        let (first, second) =
-            (CallFormat::to_bytes(&heartbeat(None)), CallFormat::to_bytes(&heartbeat(Some(5))));
-        assert_eq!(first.len(), 40, "what commit d0f5763 reads");
-        assert_eq!(second[..40], first[..]);
+    fn unknown_fields_are_skipped() {
         let field_15 = [15 << 3, 1];
-        let later = [&second[..], &field_15[..]].concat();
-        assert_eq!(decode::<Heartbeat>(&later), Ok(heartbeat(Some(5))));
+        let later = [&CallFormat::to_bytes(&heartbeat(5))[..], &field_15[..]].concat();
+        assert_eq!(decode::<Heartbeat>(&later), Ok(heartbeat(5)));
     }
 
     #[test]
     fn calls_round_trip() {
-        for wall_ms in [None, Some(1 << 40)] {
-            check(heartbeat(wall_ms));
-        }
+        check(heartbeat(1 << 40));
         for time in [ClockAgreement::Unchecked, ClockAgreement::Disputed, ClockAgreement::Agreed(1 << 40)] {
             check(HeartbeatResponse { status: HeartbeatStatus::State(Slot(3)), time });
             let unknown = HeartbeatResponse { status: HeartbeatStatus::Unknown, time };
             assert_eq!(decode::<HeartbeatResponse>(&CallFormat::to_bytes(&unknown)), Ok(unknown));
         }
-        let plain =
-            HeartbeatResponse { status: HeartbeatStatus::State(Slot(3)), time: ClockAgreement::Unchecked };
-        assert_eq!(CallFormat::to_bytes(&plain).len(), 9, "what earlier releases read");
         check::<Result<BrokerId, IdTaken>>(Ok(4));
         check::<Result<BrokerId, IdTaken>>(Err(IdTaken { peer: "a:1".to_owned() }));
         check(Repeated(vec![ServedShard { shard: ShardId(1), epoch: Epoch(2), handovers: 3 }; 2]));
         check(Repeated(vec![(ShardId(5), vec![Replica { broker: 3, is_in_sync: true }; 3])]));
-        check(CheckStoresResponse(true));
         check(Repeated(vec![ShardId(5), ShardId(6)]));
     }
 }

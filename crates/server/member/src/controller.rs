@@ -423,10 +423,8 @@ impl Controller {
         let heard = now.saturating_sub(heartbeat.silence);
         self.last_heard.lock().entry(from).and_modify(|last| *last = heard.max(*last)).or_insert(heard);
         self.heartbeats.notify_waiters();
-        if let Some(fields) = &heartbeat.fields {
-            self.report_loads(common, from, &fields.loads);
-        }
-        self.record_broker_clock(common, from, heartbeat.fields.as_ref().and_then(|fields| fields.wall_ms));
+        self.report_loads(common, from, &heartbeat.fields.loads);
+        self.record_broker_clock(common, from, heartbeat.fields.wall_ms);
         common.broker.metadata.followers.set_progress(from, Some(heartbeat.next));
         let new_metadata =
             async { while self.cluster.durable() <= heartbeat.next && changes.changed().await.is_ok() {} };
@@ -434,28 +432,19 @@ impl Controller {
         let round_trip = heartbeat.silence.saturating_sub(held);
         // Align all responses with the phase of the controller's checks, so that they share one wake-up.
         let hold = PERIOD.saturating_sub(round_trip).min(phase::until_next_tick(&*common.env.clock));
-        // The followers of a controller that may have been replaced verify with the store that they still own their shards. At format level
-        // 1 they can't be notified of the doubt, but a response this late does not confirm their membership either.
-        let supports_unconfirmed = heartbeat.fields.is_some();
-        let hold = if common.local_shards.is_cut_off() && !supports_unconfirmed {
-            SUSPECT_BROKER_AFTER
-        } else {
-            hold
-        };
         let _ = timeout(hold, new_metadata).await;
         self.hold_times.lock().insert(from, common.env.clock.monotonic().saturating_sub(now));
-        let is_in_doubt = common.local_shards.is_cut_off() || self.may_be_replaced.load(Ordering::Relaxed);
-        match is_in_doubt && supports_unconfirmed {
+        // The followers of a controller that may have been replaced verify with the store that they still own their shards.
+        match common.local_shards.is_cut_off() || self.may_be_replaced.load(Ordering::Relaxed) {
             true => HeartbeatStatus::Unconfirmed(self.cluster.durable()),
             false => HeartbeatStatus::State(self.cluster.durable()),
         }
     }
 
-    /// Records a broker's wall time. At format level 1 a broker sends none, and counts as agreeing with the controller.
-    fn record_broker_clock(&self, common: &MemberContext, from: BrokerId, wall_ms: Option<i64>) {
+    /// Records a broker's wall time.
+    fn record_broker_clock(&self, common: &MemberContext, from: BrokerId, wall_ms: i64) {
         let (clock, now) = (&common.settings.clock, common.env.clock.monotonic());
         let own_ms = clock.local_steady_ms();
-        let wall_ms = wall_ms.unwrap_or(own_ms);
         if wall_ms.abs_diff(own_ms) > CLOCK_SKEW_MAX_MS && self.skew_log_limit.allows(now) {
             let ahead_ms = wall_ms.saturating_sub(own_ms);
             tracing::warn!(
@@ -494,7 +483,6 @@ impl Controller {
         let mut replies = self.cluster.submit(commands, Ack::Durable).await?;
         let result = match replies.pop() {
             Some(Reply::Registered(result)) => result,
-            // Return an error, not a result: a broker of format level 1 would interpret any failed result as a taken id.
             Some(Reply::Unsupported(error)) => return Err(ServeError::Unsupported(error)),
             _ => return Err(ServeError::DiskFull),
         };

@@ -105,7 +105,7 @@ fn load_errors_are_classified() {
 
     let unsupported =
         |level, supported| LoadError::Unsupported(UnsupportedLevel { level, supported }).fault();
-    let (first, second) = (FormatLevel::FIRST, FormatLevel::CALL_FIELDS);
+    let (first, second) = (FormatLevel::OLDEST_SERVED, FormatLevel::NEWEST);
     assert_eq!(unsupported(second, first..=first), Fault::TooNew);
     assert_eq!(unsupported(first, second..=second), Fault::Damaged);
     assert_eq!(LoadError::DiskFull.fault(), Fault::Full);

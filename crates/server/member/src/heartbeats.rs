@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use klamm_model::{BrokerId, FormatLevel};
+use klamm_model::BrokerId;
 use klamm_peer::{PeerError, phase};
 use tokio::time::sleep;
 
@@ -21,14 +21,11 @@ pub(crate) async fn send(
     controller: BrokerId,
 ) -> Result<HeartbeatResponse, PeerError> {
     let now = common.env.clock.monotonic();
-    let has_fields = common.local_shards.image.load().format_level() >= FormatLevel::CALL_FIELDS;
-    let fields = has_fields.then(|| HeartbeatExtensions {
-        wall_ms: Some(common.settings.clock.local_steady_ms()),
+    let fields = HeartbeatExtensions {
+        wall_ms: common.settings.clock.local_steady_ms(),
         loads: common.shard_loads(),
         reads_fields: true,
-    });
-    let waits = common.commits_wait_since().into_iter().chain([*common.reads_metadata_since.lock()]);
-    let waits_since = waits.chain(common.host.failures().into_values()).flatten().min();
+    };
     let heartbeat = {
         let mut state = common.heartbeats.lock();
         state.sent_at = now;
@@ -37,7 +34,7 @@ pub(crate) async fn send(
             incarnation: common.registration.incarnation,
             next: state.next,
             silence: now.saturating_sub(state.acknowledged.get_or_insert((controller, now)).1),
-            store_wait: now.saturating_sub(waits_since.unwrap_or(now)),
+            reserved: 0,
             fields,
         }
     };

@@ -17,6 +17,7 @@ use crate::{
     LoadError, OpenError, Settings, Stores, TlsMismatch, TlsProbe, VerifyError,
     calls::Register,
     journal_store::pending_metadata_move,
+    migration::{self, OldBrokerRuns},
     probes::{PROBE_TIMEOUT, find_running_broker, is_reachable, responds},
     storage::{bind_stores, check_metadata_end},
 };
@@ -38,8 +39,6 @@ const FENCING_WAIT_MAX: Duration = Duration::from_secs(60);
 const SUCCESSOR_WAIT_MAX: Duration = Duration::from_secs(20);
 /// How long a registered broker waits for the controller's mark.
 const MARK_WAIT_MAX: Duration = Duration::from_secs(15);
-/// The versions with which the releases up to 0.1.3 register.
-const VERSIONS_WITHOUT_MARKS: [&str; 2] = ["0.1.0", "0.1.3"];
 /// The shortest and longest wait after a lost race for shard 0. The wait grows with the attempt's duration, not with failures.
 const ELECTION_DELAY_MIN: Duration = Duration::from_secs(1);
 const ELECTION_DELAY_MAX: Duration = Duration::from_secs(10);
@@ -84,6 +83,9 @@ pub enum JoinError {
     /// A running broker can be reached only with other TLS settings.
     #[error(transparent)]
     Tls(#[from] TlsMismatch),
+    /// The cluster must be migrated, and one of its brokers still runs.
+    #[error(transparent)]
+    OldBrokerRuns(#[from] OldBrokerRuns),
     /// Shard 0 stopped while the broker joined.
     #[error("the cluster's metadata: {0}; start the broker again")]
     Unserved(#[from] ShardError),
@@ -269,7 +271,7 @@ async fn load_and_verify(
     let mut retries = 0;
     loop {
         let (seen, cluster) = (follower.next(), follower.machine());
-        cluster.check_level_support(registration).map_err(LoadError::Unsupported)?;
+        migration::check_level(cluster, registration).map_err(LoadError::Unsupported)?;
         let verified = async {
             let comparison = stores.verify(cluster).await?;
             check_metadata_end(store, &stores.marked_ends(cluster).await?).await.map(|()| comparison)
@@ -348,6 +350,16 @@ async fn find_controller(
     if let Some(probe) = probe.filter(|probe| probe.requires_tls) {
         probe.check(env, follower.machine(), &registration.peer).await.map_err(JoinError::from)?;
     }
+    if let Some(running) =
+        migration::find_old_broker(probe.map_or(env, |probe| &probe.env), follower.machine(), registration)
+            .await
+    {
+        // The broker that responded may have migrated the cluster meanwhile.
+        replay_metadata(&mut follower).await?;
+        if migration::is_due(follower.machine()) {
+            return Err(JoinError::from(running).into());
+        }
+    }
     let began = env.clock.monotonic();
     loop {
         let last = match register(env, &mut follower, registration, probe).await? {
@@ -380,15 +392,6 @@ async fn wait_for_marks(
 ) -> Result<(), OpenError> {
     let (cluster, mut since) = (follower.machine(), env.clock.monotonic());
     let Some(controller) = cluster.controller().and_then(|id| cluster.broker(id)) else { return Ok(()) };
-    if controller
-        .registration
-        .version
-        .split('+')
-        .next()
-        .is_some_and(|version| VERSIONS_WITHOUT_MARKS.contains(&version))
-    {
-        return Ok(());
-    }
     loop {
         match stores.find_unmarked_store(cluster, follower.next()).await {
             Ok(None) => return Ok(()),
@@ -425,7 +428,7 @@ async fn register(
     loop {
         let (seen, cluster) = (follower.next(), follower.machine());
         // Check this before anything is written, because a takeover would depose the controller.
-        cluster.check_level_support(&registration).map_err(LoadError::Unsupported)?;
+        migration::check_level(cluster, &registration).map_err(LoadError::Unsupported)?;
         let controller = cluster.controller().and_then(|id| cluster.broker(id));
         let nobody = |incarnation| Ok(Err(PreviousController { incarnation, seen: Some(seen) }));
         let (Some(controller), Some(secret)) = (controller, cluster.secret()) else { return nobody(None) };
@@ -554,16 +557,14 @@ async fn become_controller(
     };
     let mut cluster = start_metadata_shard(env, store, config.clone(), image).await?;
     let known = image.load();
-    if let Err(unsupported) = known.check_level_support(registration) {
+    if let Err(unsupported) = migration::check_level(&known, registration) {
         cluster.stop().await;
         return Err(LoadError::Unsupported(unsupported).into());
     }
     let groups = if stores.are_shared() { GROUP_SHARD_COUNT } else { 1 };
     let mut commands = Vec::from_iter(known.initial_features());
-    if known.id().is_none() {
-        // Set the level before initializing, so that a crash between the two can't leave a cluster at another level.
-        commands.push(Command::RaiseFormatLevel(settings.initial_format_level));
-    }
+    // Set the level before initializing, so that a crash between the two can't leave a cluster at another level.
+    commands.extend(migration::first_command(&known, settings.initial_format_level));
     commands.push(Command::Initialize {
         id: env.entropy.bytes16(),
         classes: settings.classes.clone(),

@@ -9,11 +9,11 @@ use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use klamm_broker::ClusterCondition;
 use klamm_cluster::{Cluster, ShardRole};
 use klamm_model::{BrokerId, ShardId, StorageClass};
-use klamm_peer::{Member, PeerError, Peers, Raw, phase};
+use klamm_peer::{Member, Peers, Raw, phase};
 use tokio::time::sleep;
 
 use crate::{
-    calls::{CheckStores, Echo, Probe},
+    calls::{Echo, Probe},
     common::MemberContext,
     standing::{
         Roles, Standing,
@@ -63,7 +63,7 @@ pub(crate) async fn run(common: &MemberContext, me: Member) {
         let wants_check = monitor.step(now);
         for (id, link) in monitor.links.iter_mut().filter(|(_, link)| !link.is_probing) {
             link.is_probing = true;
-            probes.push(probe(common, *id, wants_check));
+            probes.push(probe(common, *id));
         }
         if wants_check && checks.is_empty() && now >= monitor.stores.started_at + STORE_CHECK_INTERVAL {
             monitor.stores.started_at = now;
@@ -92,20 +92,10 @@ pub(crate) async fn run(common: &MemberContext, me: Member) {
 }
 
 /// Exchanges reports with a peer, and returns whether it responded.
-async fn probe(common: &MemberContext, id: BrokerId, wants_check: bool) -> (BrokerId, bool) {
+async fn probe(common: &MemberContext, id: BrokerId) -> (BrokerId, bool) {
     let (sent_at, limit) = (common.env.clock.monotonic(), common.settings.fencing_timeout / 2);
     let own = common.standing.lock().gossip.reports_for(id, sent_at);
-    let reports = match common.call(Probe, id, &own, limit).await {
-        Ok(reports) => reports,
-        // The peer runs a release up to 0.1.3. It can still be a witness for the stores.
-        Err(PeerError::Refused(_)) => {
-            let has_passed =
-                wants_check && common.call(CheckStores, id, &(), limit).await.is_ok_and(|ok| ok.0);
-            let stores_passed_ms = has_passed.then(|| millis_between(sent_at, common.env.clock.monotonic()));
-            Reports { reports: vec![Report { broker: id, stores_passed_ms, ..Report::default() }] }
-        }
-        Err(_) => return (id, false),
-    };
+    let Ok(reports) = common.call(Probe, id, &own, limit).await else { return (id, false) };
     common.standing.lock().gossip.receive(reports, common.env.clock.monotonic());
     (id, true)
 }
@@ -184,7 +174,7 @@ impl Monitor<'_> {
         let silent = BTreeSet::from_iter(observed.silences_ms.keys().copied());
         let voters = image.replicas(ShardId::CLUSTER).iter().map(|replica| replica.broker).collect();
         let mut standing = common.standing.lock();
-        standing.step(observed, &Roles { controller: image.controller(), voters }, now);
+        standing.step(observed, &Roles { voters }, now);
         let cause = standing.withdrawal();
         if cause.is_some() != common.is_withdrawn() {
             match cause {

@@ -9,7 +9,7 @@ use klamm_model::{BrokerId, Slot};
 use klamm_peer::{Member as Peer, PeerAddress, PeerError, Peers, Secret};
 use tokio::time::timeout;
 
-use crate::calls::{Heartbeat, SendHeartbeat};
+use crate::calls::{Heartbeat, HeartbeatExtensions, SendHeartbeat};
 
 /// The timeout of an attempt that only checks whether a broker still listens.
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -38,11 +38,11 @@ pub(crate) async fn is_reachable(env: &Env, from: &Registration, to: &Registrati
         incarnation: from.incarnation,
         next: Slot(0),
         silence: Duration::ZERO,
-        store_wait: Duration::ZERO,
-        fields: None,
+        reserved: 0,
+        fields: HeartbeatExtensions::default(),
     };
     let result = peers.request(SendHeartbeat, &address, &heartbeat, HEARTBEAT_TIMEOUT).await;
-    !matches!(result, Err(PeerError::NotSent(_)))
+    !matches!(result, Err(error @ PeerError::NotSent(_)) if !error.is_incompatible_release())
 }
 
 /// A running broker can be reached only with other TLS settings than this broker's.

@@ -66,12 +66,11 @@ impl Settings {
     /// Returns the commands that add the shards that the cluster lacks: some for each live broker, and spares for future brokers. An
     /// in-memory shard loses its records when it moves, so each broker has only one.
     pub(crate) fn missing_shards(&self, cluster: &Cluster, stores: &dyn Stores) -> Vec<Command> {
-        let has_spares = cluster.format_level() >= FormatLevel::SCALE_OUT;
         let live = cluster.brokers().filter(|broker| broker.is_live()).count();
         let mut commands = Vec::new();
         for class in &self.classes {
             let mut wanted = cluster.shards_needed(*class);
-            if has_spares && class.is_durable() {
+            if class.is_durable() {
                 let per_broker = self.shards_per_broker.get(class).copied().unwrap_or(1);
                 wanted = stores.shards_needed(*class, wanted.max(self.shards_min).max(live * per_broker));
             }

@@ -59,7 +59,6 @@ enum Phase {
 
 /// The facts from the metadata that a step needs.
 pub(crate) struct Roles {
-    pub(crate) controller: Option<BrokerId>,
     /// The brokers whose disks vote on the metadata. Empty on a shared store.
     pub(crate) voters: BTreeSet<BrokerId>,
 }
@@ -130,10 +129,7 @@ impl Standing {
         }
         self.record_shared_failures(roles, now);
         let is_alone = self.gossip.present(now).count() == 1;
-        let controller = roles.controller.and_then(|id| self.gossip.current(id, now));
         match self.cause() {
-            // A controller of an earlier release would leave the shards with a withdrawn broker.
-            _ if controller.is_some_and(|last| last.report.is_stand_in()) => self.end_withdrawal(),
             // It serves if the others are dead. If it is cut off instead, its backoff starts when they are back.
             Some(cause) if is_alone => self.withdraw(cause, now),
             _ => self.decide(roles, now),

@@ -14,12 +14,12 @@ mod verify;
 
 use std::{sync::Arc, time::Duration};
 
+use klamm_api::mirror::{Failure, FailureKind, MirrorState, Plan, Settings, Verification};
 use klamm_broker::mirror::Host;
 use klamm_client::{Client, Metadata};
 use klamm_cluster::{MirrorChange, MirrorPhase, MirroredTopic};
 use klamm_env::{Backoff, Env};
-use klamm_mirror_api::{Failure, FailureKind, MirrorState, Plan, Settings, Verification};
-use klamm_model::{FormatLevel, TopicId};
+use klamm_model::TopicId;
 use klamm_protocol::Uuid;
 use parking_lot::Mutex;
 use tokio::{
@@ -149,7 +149,7 @@ impl MirrorController {
     /// Runs one sync round, and returns the delay until the next. `connected` caches the source's client while its settings are unchanged.
     async fn sync_once(
         &self,
-        connected: &mut Option<(klamm_mirror_api::Source, Client)>,
+        connected: &mut Option<(klamm_api::mirror::Source, Client)>,
         sync_state: &mut SyncState,
         purpose: RoundPurpose,
     ) -> Duration {
@@ -230,19 +230,6 @@ impl MirrorController {
                 .map_err(|reason| FailureKind::Invalid.because(reason))?;
         }
         let (source, image) = (self.source_client(&stored)?, self.host.image());
-        image
-            .format_level()
-            .require(FormatLevel::MIRRORS, "a mirror")
-            .map_err(|error| conflict(error.to_string()))?;
-        if stored.settings.source.sasl.as_ref().is_some_and(source::needs_token_format) {
-            image
-                .format_level()
-                .require(
-                    FormatLevel::MIRROR_TOKENS,
-                    "a mirror with a token endpoint, SASL extensions, Kerberos or AWS IAM",
-                )
-                .map_err(|error| conflict(error.to_string()))?;
-        }
         let metadata = source
             .refresh(Some(&[]), false)
             .await

@@ -8,7 +8,7 @@ use crate::source::{self, ClusterIdMismatch, InvalidSource};
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SyncError {
     #[error(transparent)]
-    Roles(#[from] klamm_access_api::Error),
+    Roles(#[from] klamm_api::access::Error),
     /// A request to the source failed.
     #[error("{}", source::describe_error(.0))]
     Source(klamm_client::Error),

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use klamm_mirror_api::{Discrepancy, Failure, FailureKind};
+use klamm_api::mirror::{Discrepancy, Failure, FailureKind};
 
 use crate::patterns;
 

@@ -25,6 +25,6 @@ mod stored;
 mod sync;
 mod task;
 
-pub use klamm_mirror_api::{Sasl, Tls, TokenEndpoint};
+pub use klamm_api::mirror::{Sasl, Tls, TokenEndpoint};
 pub use service::Mirroring;
 pub use source::TokenProvider;

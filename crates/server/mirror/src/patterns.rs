@@ -1,6 +1,6 @@
 //! Matches topic names against patterns, in which `*` stands for any sequence of characters.
 
-use klamm_mirror_api::Settings;
+use klamm_api::mirror::Settings;
 
 /// Returns true if `name` matches `pattern`.
 pub(crate) fn matches(pattern: &str, name: &str) -> bool {

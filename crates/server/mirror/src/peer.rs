@@ -4,8 +4,8 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
+use klamm_api::mirror::{MirrorClient, Request};
 use klamm_client::Client;
-use klamm_mirror_api::{MirrorClient, Request};
 use klamm_model::Offset;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 

@@ -10,6 +10,7 @@ use std::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::join_all;
+use klamm_api::mirror::{Failure, FailureKind, MirrorState, Request, check_name};
 use klamm_broker::{
     Broker, IN_PROCESS_ADDRESS, Principal,
     mirror::{self, Caller, Host, TopicMetrics},
@@ -17,7 +18,6 @@ use klamm_broker::{
 use klamm_client::{Client, Options};
 use klamm_cluster::{MirrorPhase, MirrorSettings};
 use klamm_env::Env;
-use klamm_mirror_api::{Failure, FailureKind, MirrorState, Request, check_name};
 use klamm_model::PartitionId;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -50,7 +50,7 @@ impl Mirroring {
     pub fn start(broker: Arc<Broker>, env: Env, tokens: Arc<dyn TokenProvider>) -> Self {
         let options = Options {
             bootstrap: vec![IN_PROCESS_ADDRESS.to_owned()],
-            client_id: klamm_mirror_api::CLIENT_ID.to_owned(),
+            client_id: klamm_api::mirror::CLIENT_ID.to_owned(),
             timeout: TARGET_REQUEST_TIMEOUT,
             ..Options::default()
         };

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use klamm_api::mirror::{Sasl, Source, Tls, TokenEndpoint};
 use klamm_client::{
     BadPem, Client, Connector, Error, ErrorCode, Identity, Login, Metadata, Options, TokenSource, Trust,
 };
 use klamm_env::Env;
-use klamm_mirror_api::{Sasl, Source, Tls, TokenEndpoint};
 use klamm_security::Mechanism;
 
 /// The `client.id` that the source sees, for its quotas and logs.
@@ -177,11 +177,6 @@ fn aws_region<'a>(source: &'a Source, sasl: &'a Sasl) -> Option<&'a str> {
         .as_deref()
         .or_else(in_address)
         .filter(|region| region.contains('-') && region.bytes().all(is_plain))
-}
-
-/// Returns whether the settings of the login need `FormatLevel::MIRROR_TOKENS`.
-pub(crate) fn needs_token_format(sasl: &Sasl) -> bool {
-    sasl.is_aws_iam() || sasl.is_kerberos() || sasl.token_endpoint.is_some() || !sasl.extensions.is_empty()
 }
 
 fn tls_connector(tls: &Tls) -> Result<Connector, InvalidSource> {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use klamm_api::mirror::{Failure, FailureKind, MirrorState, Part, Settings};
 use klamm_broker::{Broker, Operation, Owner, OwnerDenied, Resource};
 use klamm_cluster::{Cluster, Mirror, MirrorChange, MirrorSettings};
-use klamm_mirror_api::{Failure, FailureKind, MirrorState, Part, Settings};
 use serde::{Deserialize, Serialize};
 
 use crate::patterns::{self, InvalidPattern};

@@ -15,9 +15,9 @@ mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use klamm_api::mirror::{Part, Plan};
 use klamm_broker::mirror::Host;
 use klamm_client::{Client, TopicPartition};
-use klamm_mirror_api::{Part, Plan};
 use klamm_model::{Offset, PartitionId};
 
 use crate::{error::SyncError, findings::Finding, source, stored::StoredMirror, task::ScopedTask};

@@ -17,7 +17,7 @@ use klamm_cluster::{
     balancing::{ConsolidationPolicy, Policy},
     topic_config::Configs,
 };
-use klamm_model::{BrokerId, FormatLevel};
+use klamm_model::BrokerId;
 use klamm_net::Server;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
@@ -268,13 +268,6 @@ impl DynamicConfigState {
             );
             let image = self.parts.image.load();
             stores.set_put_budget(&config, BudgetFacts::of(&image));
-            let has_ceiling = config.klamm_put_max_per_second.or(config.klamm_put_max_dollars).is_some();
-            let key = if has_ceiling { "klamm.put.max.*" } else { "klamm.put.interval.ms" };
-            if (has_ceiling || config.klamm_put_interval_ms > Some(0))
-                && let Err(error) = image.format_level().require(FormatLevel::BUNDLES, key)
-            {
-                tracing::warn!(why = %error, "the configuration may not do what is meant");
-            }
         }
         broker.configs.set_tunables(tunables);
     }

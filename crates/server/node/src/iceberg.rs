@@ -11,6 +11,7 @@ use std::{
 };
 
 use async_trait::async_trait;
+use klamm_api::iceberg::{Catalog, Error as ApiError, Failure, IcebergClient, Request, TableName};
 use klamm_broker::{
     Broker, IN_PROCESS_ADDRESS, LocalShards, Operation, Owner, Principal, Resource, audit,
     iceberg::{EXPORT_CLIENT_ID, NAMESPACE, Service, TABLE, is_exported, setting},
@@ -23,8 +24,7 @@ use klamm_cluster::{
 use klamm_env::Env;
 use klamm_http::IcebergMetrics;
 use klamm_iceberg::{Denial, ExportedTopic, Exports, Host, Mode, OnIncompatible, Owners, Partitioning};
-use klamm_iceberg_api::{Catalog, Error as ApiError, Failure, IcebergClient, Request, TableName};
-use klamm_model::{FormatLevel, Offset, PartitionId};
+use klamm_model::{Offset, PartitionId};
 use klamm_registry_client::RegistryClient;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -180,7 +180,6 @@ impl IcebergService {
             is_local: self.broker.metadata.runs_export_of(topic),
             is_mirrored: image.mirror_of(topic).is_some(),
             is_compacted: log.cleanup_compact,
-            has_free_locations: image.format_level() >= FormatLevel::ICEBERG_CHOICES,
             namespace: setting(&topic.configs, NAMESPACE).map(str::to_owned),
             table: setting(&topic.configs, TABLE).unwrap_or(topic.name.as_str()).to_owned(),
             generation: value("klamm.iceberg.generation").parse().ok()?,

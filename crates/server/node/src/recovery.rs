@@ -67,5 +67,5 @@ pub async fn recover(config: &Config, env: &Env) -> Result<Option<Repair>, Recov
     };
     let is_tiered = plan.classes()[0] == StorageClass::Tiered;
     let class = if is_tiered { StorageClass::Tiered } else { StorageClass::Replicated };
-    klamm_recovery::recover_directories(env, data, &config.further_data_directories(), class).await
+    klamm_recovery::recover(env, data, &config.further_data_directories(), class).await
 }

@@ -113,18 +113,7 @@ impl DatabaseEngine {
         Self::with_registry(config, None)
     }
 
-    /// Like [`Self::new`], but the topics' schemas come from the schema registry at `url`, not from the cluster's own.
-    ///
-    /// # Errors
-    /// If a URL is invalid.
-    pub fn with_registry_url(config: DbConfig, url: &str) -> Result<Self, Error> {
-        let registry = RegistryClient::at_url(url, &Env::os())
-            .map_err(|error| Error { kind: ErrorKind::Invalid, message: error.to_string() })?;
-        Self::with_registry(config, Some(registry))
-    }
-
-    /// Like `with_registry_url`, with any registry client. For the command line.
-    #[doc(hidden)]
+    /// Like [`Self::new`], but the topics' schemas come from `registry`, if there is one, and not from the cluster's own.
     pub fn with_registry(
         DbConfig { store, client, runs_views, limits }: DbConfig,
         registry: Option<RegistryClient>,

@@ -8,7 +8,6 @@ pub mod prices;
 use std::{path::PathBuf, time::Duration};
 
 use klamm_env::Env;
-#[doc(hidden)]
 pub use klamm_http::cost::estimate_cost;
 use klamm_model::StorageClass;
 use klamm_store::StorageCheck;
@@ -83,8 +82,7 @@ pub async fn reach(config: &Config, env: &Env) -> Result<Vec<Reached>, StoreErro
     Ok(all)
 }
 
-/// Whether the configuration keeps records in an object store. Not a stable interface.
-#[doc(hidden)]
+/// Whether the configuration keeps records in an object store.
 pub fn has_object_store(config: &Config) -> bool {
     StorePlan::of(config).is_ok_and(|plan| plan.classes().contains(&StorageClass::Object))
 }

@@ -29,11 +29,7 @@ use futures_util::future::join_all;
 use klamm_cluster::ShardRole;
 use klamm_env::{Backoff, Env};
 use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
-use klamm_store::{
-    Backend, Blobs, ConnectError, Driver, ShardStore, Usage,
-    internal::{Adapter, Lifetimes},
-    memory::MemoryStore,
-};
+use klamm_store::{Backend, Blobs, ConnectError, Driver, Lifetimes, ShardStore, Usage, memory::MemoryStore};
 use klamm_store_blobs::{BlobSnapshots, BlockCache, RemoteShard, shard_store};
 use klamm_store_bundles::BundlingBackend;
 use klamm_store_file::{
@@ -106,7 +102,7 @@ pub(crate) struct Stores {
     pub(crate) lifetimes: Arc<Lifetimes>,
     sweep_percent_max: u64,
     labels: LabelState,
-    opened: Mutex<Vec<Arc<Adapter<FileStore>>>>,
+    opened: Mutex<Vec<Arc<FileStore>>>,
     /// The reason for the first fatal store failure, after which in-memory state can't be trusted. `None` while the stores are healthy.
     failure: watch::Sender<Option<String>>,
     /// This broker's Raft replicas, if the cluster stores data on its brokers' own disks.
@@ -156,7 +152,9 @@ pub(crate) async fn remove(url: &str) -> Result<(), StoreError> {
 
 /// Returns the configured format level, clamped to `max`, or `max` if none is set. A program may have put any number into its [`Config`].
 pub(crate) fn clamp_format_level(configured: Option<i64>, max: FormatLevel) -> FormatLevel {
-    configured.map_or(max, |level| FormatLevel(level.clamp(FormatLevel::FIRST.0.into(), max.0.into()) as i16))
+    configured.map_or(max, |level| {
+        FormatLevel(level.clamp(FormatLevel::OLDEST_SERVED.0.into(), max.0.into()) as i16)
+    })
 }
 
 fn connect_to_store_error(error: ConnectError) -> StoreError {
@@ -427,10 +425,6 @@ impl Stores {
         for folder in self.folders.values() {
             folder.raise_format(&*self.env.disk, level).await?;
         }
-        if let Some(replicas) = &self.replicas {
-            replicas.set_format_level(level);
-        }
-        self.lifetimes.set_format_level(level);
         Ok(())
     }
 
@@ -506,10 +500,8 @@ impl Stores {
             StoreLocation::Remote(StorageClass::Tiered, url) => {
                 let replicas = self.replicas.as_ref().expect("its journals are on the disks of a cluster");
                 let remote = self.remote_shard(shard, replicas.driver(shard), &**replicas);
-                let store = shard_store(
-                    Adapter::wrap(remote.with_far_store(self.backends[url].blobs())),
-                    replicas.pace(),
-                );
+                let store =
+                    shard_store(Arc::new(remote.with_far_store(self.backends[url].blobs())), replicas.pace());
                 Ok(ShardStore { replication: replicas.replication(shard), ..store })
             }
             StoreLocation::Remote(_, url) => {
@@ -517,7 +509,7 @@ impl Stores {
                 let remote = self.remote_shard(shard, backend.driver(shard), backend);
                 let store = match self.journal.as_ref().filter(|_| location.bucket_url().is_some()) {
                     Some(journal) => journal.shard_store(shard, remote, backend.pace()),
-                    None => shard_store(Adapter::wrap(remote), backend.pace()),
+                    None => shard_store(Arc::new(remote), backend.pace()),
                 };
                 Ok(ShardStore { replication: backend.replication(shard), ..store })
             }

@@ -8,8 +8,7 @@ use parking_lot::Mutex;
 /// A full database makes each journal with at least this backlog move it to the object store.
 const EARLY_SEAL_BYTES: u64 = 256 << 10;
 
-/// The sizes of a journal's entries from its head on, as far as this process has written or read them. It is not a stable interface.
-#[doc(hidden)]
+/// The sizes of a journal's entries from its head on, as far as this process has written or read them.
 pub struct Backlog {
     shard: ShardId,
     bytes_max: u64,
@@ -23,10 +22,12 @@ struct BacklogState {
 }
 
 impl Backlog {
+    /// Creates an empty backlog, which is full at `bytes_max`.
     pub fn new(shard: ShardId, bytes_max: u64) -> Self {
         Self { shard, bytes_max, state: Mutex::default() }
     }
 
+    /// Returns the size of the backlog.
     pub fn bytes(&self) -> u64 {
         self.state.lock().bytes
     }

@@ -6,9 +6,8 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc};
 use futures_util::{StreamExt as _, stream};
 use klamm_model::{Offset, PartitionId, Slot};
 use klamm_store::{
-    BatchAt, Merge, Pace, Place, SegmentError, SegmentId, SegmentInfo, Value,
+    BatchAt, Merge, Pace, PartGroups, Place, SegmentError, SegmentId, SegmentInfo, Value,
     index::{block_bytes, check_block, decode_block, encode_blocks},
-    internal::{MayRepair, PartGroups, SegmentStoreError},
 };
 
 use crate::{
@@ -120,7 +119,7 @@ impl RemoteShard {
         &self,
         stored: &StoredSegment,
         merge: Option<&Merge>,
-    ) -> Result<Vec<PartBatches>, SegmentStoreError> {
+    ) -> Result<Vec<PartBatches>, SegmentError> {
         let (id, name) = (stored.info.id, self.index_name(&stored.blob_name));
         let needs = |partition, first, last| merge.is_none_or(|merge| merge.needs(partition, first, last));
         let mut extents = stored.info.decompress().extents;
@@ -130,14 +129,14 @@ impl RemoteShard {
             return Ok(by_part);
         }
         let Some(index) = self.index.get(&name).await.map_err(io)? else {
-            return Err(self.missing_blob_error(id, &name).await.into());
+            return Err(self.missing_blob_error(id, &name).await);
         };
         let at = |position: u64| position.min(index.len() as u64) as usize;
         for chunk in extents.chunks(EXTENTS_PER_YIELD) {
             for extent in chunk {
                 let block = index.slice(at(extent.index_at)..at(extent.index_at + block_bytes(extent)));
                 check_block(extent, &block, stored.data_bytes)
-                    .map_err(|error| SegmentStoreError::of_index(id, &name, &error))?;
+                    .map_err(|error| SegmentError::of_index(id, &name, &error))?;
                 let (partition, batches) = (extent.partition, decode_block(id, &block));
                 Merge::check_index(id, extent, &batches, None)?;
                 for batch in batches {
@@ -161,8 +160,7 @@ impl RemoteShard {
         merge: &Merge,
         inputs: &[Arc<StoredSegment>],
         groups: PartGroups,
-        may_repair: &MayRepair<'_>,
-    ) -> Result<Option<SegmentInfo>, SegmentStoreError> {
+    ) -> Result<Option<SegmentInfo>, SegmentError> {
         let summary = |stored: &Arc<StoredSegment>| {
             let (id, slots, bytes) = (stored.info.id, stored.info.slots.clone(), stored.info.bytes);
             SegmentInfo { id, slots, bytes, extents: Vec::new() }
@@ -170,8 +168,8 @@ impl RemoteShard {
         merge.check_inputs(&inputs.iter().map(summary).collect::<Vec<_>>(), self.head())?;
         let slots = inputs[0].info.slots.start..inputs[inputs.len() - 1].info.slots.end;
         let mut output = SegmentBuilder::new(merge.output()?, slots).with_groups(groups);
-        let result = match self.add_parts(&mut output, merge, inputs, may_repair).await {
-            Ok(()) => self.finish(&mut output, &merge.inputs).await.map_err(SegmentStoreError::from),
+        let result = match self.add_parts(&mut output, merge, inputs).await {
+            Ok(()) => self.finish(&mut output, &merge.inputs).await,
             Err(error) => Err(error),
         };
         if result.is_err() {
@@ -185,15 +183,13 @@ impl RemoteShard {
         output: &mut SegmentBuilder,
         merge: &Merge,
         inputs: &[Arc<StoredSegment>],
-        may_repair: &MayRepair<'_>,
-    ) -> Result<(), SegmentStoreError> {
+    ) -> Result<(), SegmentError> {
         // Rewritten entries are joined, so that they do not become many small blobs.
         let size = |part: &Part| if part.is_entry() { Pace::ENTRY_BYTES_MAX as u64 } else { part.bytes };
         let sizes = inputs.iter().flat_map(|stored| &stored.parts).map(size);
         let joined_bytes_max = self.lifetimes.joined_bytes_max(merge, sizes.clone().count());
         let part_bytes_max = sizes.max().unwrap_or(0).max(joined_bytes_max * JOINED_PARTS_PER_PUT_MIN);
-        let reads: Vec<_> =
-            inputs.iter().map(|stored| self.kept_batches(stored, merge, may_repair)).collect();
+        let reads: Vec<_> = inputs.iter().map(|stored| self.kept_batches(stored, merge)).collect();
         // Finish all reads before the first put. A read that is not polled during a put would run into its deadline.
         let mut kept = Vec::with_capacity(inputs.len());
         let mut reads = stream::iter(reads).buffered(CONCURRENT_INDEX_READS_MAX);
@@ -209,8 +205,8 @@ impl RemoteShard {
                 let is_joined = !part.is_entry() && part.bytes < joined_bytes_max;
                 let replace = || self.replacement_batches(merge, (stored, part), &batches, &ends, is_joined);
                 let changed = match replace().await {
-                    Err(SegmentError::Damaged { id, .. })
-                        if may_repair(id) && self.repair_index_and_part(stored, Some(part)).await? =>
+                    Err(SegmentError::Damaged { .. })
+                        if self.repair_index_and_part(stored, Some(part)).await? =>
                     {
                         replace().await?
                     }
@@ -223,12 +219,7 @@ impl RemoteShard {
                         }
                         output.copied.extend(batches.into_iter().zip(values));
                     }
-                    None if part.is_entry() || self.lifetimes.is_allowed() => output.reuse(part, &batches),
-                    // Below format level 3, parts must be in the order of their offsets.
-                    None => {
-                        self.put_copied_batches(output).await?;
-                        output.reuse(part, &batches);
-                    }
+                    None => output.reuse(part, &batches),
                 }
                 tokio::task::yield_now().await;
             }
@@ -240,12 +231,9 @@ impl RemoteShard {
         &self,
         stored: &StoredSegment,
         merge: &Merge,
-        may_repair: &MayRepair<'_>,
-    ) -> Result<Vec<PartBatches>, SegmentStoreError> {
+    ) -> Result<Vec<PartBatches>, SegmentError> {
         match self.batches_by_part(stored, Some(merge)).await {
-            Err(SegmentStoreError::Other(SegmentError::Damaged { id, .. }))
-                if may_repair(id) && self.repair_index_and_part(stored, None).await? =>
-            {
+            Err(SegmentError::Damaged { .. }) if self.repair_index_and_part(stored, None).await? => {
                 self.batches_by_part(stored, Some(merge)).await
             }
             read => read,
@@ -273,8 +261,7 @@ impl RemoteShard {
                 if merge.rewrite.contains_key(&partition) == is_rewritten {
                     let batches: Vec<BatchAt> = run.iter().map(|(_, batch)| *batch).collect();
                     let (id, ends) = (stored.info.id, ends[&partition]);
-                    is_changed |=
-                        merge.copy_batches_from(self, id, partition, &batches, ends, &mut sink).await?;
+                    is_changed |= merge.copy_batches(self, id, partition, &batches, ends, &mut sink).await?;
                 }
             }
             if !is_changed {

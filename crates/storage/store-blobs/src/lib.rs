@@ -46,9 +46,8 @@ mod tiers;
 use std::sync::Arc;
 
 use klamm_model::ShardId;
-use klamm_store::{Blobs, Carrier, Driver, Pace, ShardStore, internal::Adapter};
+use klamm_store::{Blobs, Carrier, Driver, Pace, ShardStore};
 
-#[doc(hidden)]
 pub use backlog::Backlog;
 pub use blocks::BlockCache;
 pub use label::Label;
@@ -72,7 +71,7 @@ pub fn open_tiered(
     cache: Arc<BlockCache>,
     pace: Pace,
 ) -> ShardStore {
-    shard_store(Adapter::wrap(RemoteShard::new(shard, driver, log, index, cache).with_far_store(far)), pace)
+    shard_store(Arc::new(RemoteShard::new(shard, driver, log, index, cache).with_far_store(far)), pace)
 }
 
 /// Opens a shard's storage, with its journal in `driver`, its segments in `log`, and its indexes and snapshots in `index`.
@@ -84,11 +83,11 @@ pub fn open(
     cache: Arc<BlockCache>,
     pace: Pace,
 ) -> ShardStore {
-    shard_store(Adapter::wrap(RemoteShard::new(shard, driver, log, index, cache)), pace)
+    shard_store(Arc::new(RemoteShard::new(shard, driver, log, index, cache)), pace)
 }
 
 /// Returns the journal, the segments and the snapshots of a remote shard.
-pub fn shard_store(remote: Arc<Adapter<RemoteShard>>, pace: Pace) -> ShardStore {
+pub fn shard_store(remote: Arc<RemoteShard>, pace: Pace) -> ShardStore {
     ShardStore {
         journal: Arc::new(Carrier::new(Arc::clone(&remote), remote.shard)),
         snapshots: Arc::new(BlobSnapshots::new(remote.shard, Arc::clone(&remote.index))),

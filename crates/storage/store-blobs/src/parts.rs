@@ -6,7 +6,7 @@
 use std::{fmt, ops::Range};
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use klamm_model::{Epoch, FormatLevel, PartitionId, Slot, record_format_level_use};
+use klamm_model::{Epoch, PartitionId, Slot};
 use klamm_store::{BatchAt, Key, Place, entry::HEADER_BYTES, index::IndexError};
 
 const MAGIC: [u8; 4] = *b"KLP1";
@@ -141,10 +141,6 @@ pub(crate) fn encoded_bytes(parts: &[Part]) -> usize {
 
 /// Encodes the parts of a multipart segment. In the segment's manifest entry, they precede the directory.
 pub(crate) fn encode(parts: &[Part], out: &mut BytesMut) {
-    record_format_level_use(FormatLevel::MULTIPART_SEGMENTS);
-    if parts.iter().any(Part::is_entry) {
-        record_format_level_use(FormatLevel::RETAINED_ENTRIES);
-    }
     out.put_slice(&MAGIC);
     out.put_u32(u32::try_from(parts.len()).expect("a segment has fewer parts than batches"));
     for Part { blob_name, bytes, boundaries, start: _ } in parts {
@@ -167,14 +163,14 @@ pub(crate) fn decode(input: &mut Bytes, data_bytes: u64) -> Result<Option<Vec<Pa
     let count = input.try_get_u32().ok().map(|count| count as usize);
     let count = count
         .filter(|count| *count <= input.len() / ENCODED_PART_BYTES)
-        .ok_or(IndexError("they are cut short"))?;
+        .ok_or(IndexError::Damaged("they are cut short"))?;
     let (mut parts, mut start) = (Vec::with_capacity(count), 0);
     for _ in 0..count {
         let (first, end) = (input.get_u64(), input.get_u64());
         let blob_name = BlobName { first, end, epoch: Epoch(input.get_u32()), serial: input.get_u32() };
         let (bytes, boundaries) = (input.get_u64(), input.get_u64());
         if bytes == 0 || bytes > data_bytes - start {
-            return Err(IndexError("one has an invalid size"));
+            return Err(IndexError::Damaged("one has an invalid size"));
         }
         parts.push(Part { blob_name, start, bytes, boundaries });
         start += bytes;
@@ -182,7 +178,7 @@ pub(crate) fn decode(input: &mut Bytes, data_bytes: u64) -> Result<Option<Vec<Pa
     if start == data_bytes {
         Ok(Some(parts))
     } else {
-        Err(IndexError("they have fewer bytes than the segment"))
+        Err(IndexError::Damaged("they have fewer bytes than the segment"))
     }
 }
 

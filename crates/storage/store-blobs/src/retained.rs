@@ -10,12 +10,8 @@ use std::{collections::BTreeMap, ops::Range};
 use futures_util::future::try_join_all;
 use klamm_model::{Bug, PartitionId, Slot, planted};
 use klamm_store::{
-    BatchAt, DriverError, EntryKind, Header, Key, Listing, Name, Place, SegmentError, SegmentId, SegmentInfo,
-    Small,
-    entry::HEADER_BYTES,
-    flatten,
-    internal::{JournalTrim as _, PartGroups},
-    value_bytes,
+    BatchAt, Driver, DriverError, EntryKind, Header, Key, Listing, Name, PartGroups, Place, SegmentError,
+    SegmentId, SegmentInfo, Small, entry::HEADER_BYTES, flatten, value_bytes,
 };
 
 use self::policy::{RETAINED_ENTRIES_MAX, is_worth_retaining};

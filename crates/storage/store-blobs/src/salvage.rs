@@ -15,7 +15,6 @@ use klamm_model::{Epoch, PartitionId, Slot};
 use klamm_store::{
     BatchAt, BatchTime, Extent, Place, SegmentError, SegmentId, extents,
     index::{block_bytes, check_block, decode_block},
-    internal::SegmentStoreError,
 };
 
 use crate::{
@@ -124,11 +123,7 @@ impl RemoteShard {
     ///
     /// # Errors
     /// If a store fails, or a later release wrote the index.
-    pub async fn scan_segment(
-        &self,
-        id: SegmentId,
-        parse: BatchParser,
-    ) -> Result<SegmentScan, SegmentStoreError> {
+    pub async fn scan_segment(&self, id: SegmentId, parse: BatchParser) -> Result<SegmentScan, SegmentError> {
         let stored = self.table.lock().get(id)?;
         let (mut scan, mut all) = (SegmentScan::default(), Vec::new());
         for (part, batches) in
@@ -162,7 +157,7 @@ impl RemoteShard {
         added: Vec<(PartitionId, BatchAt, Bytes)>,
         epoch: Epoch,
         parse: BatchParser,
-    ) -> Result<(), SegmentStoreError> {
+    ) -> Result<(), SegmentError> {
         self.epoch.store(epoch.0, Ordering::Relaxed);
         let id = SegmentId {
             first: slots.start,
@@ -207,7 +202,7 @@ impl RemoteShard {
         stored: &StoredSegment,
         parse: BatchParser,
         faults: &mut Vec<String>,
-    ) -> Result<Vec<PartBatches>, SegmentStoreError> {
+    ) -> Result<Vec<PartBatches>, SegmentError> {
         let (id, name) = (stored.info.id, self.index_name(&stored.blob_name));
         let index = self.index.get(&name).await.map_err(io)?.unwrap_or_default();
         let (mut by_part, mut is_damaged) = (vec![Vec::new(); stored.parts.len()], false);
@@ -219,7 +214,9 @@ impl RemoteShard {
             let start = starts[0];
             let batches = match check_block(&extent, &block, stored.data_bytes) {
                 Ok(()) => decode_block(id, &block),
-                Err(error) if error.is_newer() => return Err(SegmentStoreError::of_index(id, &name, &error)),
+                Err(error @ klamm_store::index::IndexError::TooNew) => {
+                    return Err(SegmentError::of_index(id, &name, &error));
+                }
                 Err(_) => {
                     is_damaged = true;
                     self.search_parts(stored, &extent, &starts, &mut loaded, parse).await?

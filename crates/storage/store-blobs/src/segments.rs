@@ -8,22 +8,16 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures_util::{
-    TryStreamExt as _,
-    future::{BoxFuture, try_join},
-};
+use futures_util::{TryStreamExt as _, future::try_join};
 use klamm_model::{Bug, Epoch, Offset, PartitionId, Slot, planted};
 use klamm_store::{
-    BatchAt, BatchTime, BlobError, CompressedSegment, DriverError, EntryKind, Extent, Header, Key, Listing,
-    ManifestEntry, ManifestStream, Merge, MergeSink, Name, Pace, Place, SegmentError, SegmentId, SegmentInfo,
-    StorageCheck, Tiering, Value,
+    BatchAt, BatchTime, BlobError, CompressedSegment, Driver, DriverError, EntryKind, Extent, Header, Key,
+    Listing, ManifestEntry, ManifestStream, Merge, MergeKind, MergeSink, Name, Pace, PartGroups, Place,
+    SegmentError, SegmentId, SegmentInfo, Segments, SpacePressure, StorageCheck, Tiering, Value,
     entry::HEADER_BYTES,
     extents, flatten,
+    index::IndexError,
     index::{block_bytes, check_block, decode_block, encode_blocks},
-    internal::{
-        JournalRead as _, MayRepair, MergeKind, PartGroups, SegmentCatalog, SegmentHints, SegmentMaintain,
-        SegmentMerge, SegmentRead, SegmentSeal, SegmentSpace, SegmentStoreError,
-    },
     slice, value_bytes,
 };
 
@@ -42,11 +36,11 @@ pub(crate) fn io(error: BlobError) -> SegmentError {
 }
 
 /// Converts an error in a checkpoint's manifest. The error is reported for the first segment.
-fn unreadable_manifest_error(error: &ManifestEntryError) -> SegmentStoreError {
+fn unreadable_manifest_error(error: &ManifestEntryError) -> SegmentError {
     let (id, what) = (SegmentId::sealed(Slot(0)), error.to_string());
     match error {
-        ManifestEntryError::Directory(_, error) if error.is_newer() => SegmentStoreError::Newer { id, what },
-        _ => SegmentError::Damaged { id, what }.into(),
+        ManifestEntryError::Directory(_, IndexError::TooNew) => SegmentError::TooNew { id, what },
+        _ => SegmentError::Damaged { id, what },
     }
 }
 
@@ -110,20 +104,17 @@ impl RemoteShard {
         merge: &Merge,
         inputs: &[Arc<StoredSegment>],
         groups: PartGroups,
-        may_repair: &MayRepair<'_>,
-    ) -> Result<Option<SegmentInfo>, SegmentStoreError> {
+    ) -> Result<Option<SegmentInfo>, SegmentError> {
         if groups.has_several() || inputs.iter().any(|stored| stored.is_multipart()) {
-            return self.merge_by_parts(merge, inputs, groups, may_repair).await;
+            return self.merge_by_parts(merge, inputs, groups).await;
         }
         let inputs: Vec<SegmentInfo> = inputs.iter().map(|stored| stored.info.decompress()).collect();
         merge.check_inputs(&inputs, self.head())?;
         let (id, mut sink) = (merge.output()?, MergeBuffer::default());
-        match merge.copy_from(self, &inputs, &mut sink).await {
-            Err(SegmentStoreError::Other(SegmentError::Damaged { id, .. }))
-                if may_repair(id) && self.heal(id, None).await? =>
-            {
+        match merge.copy(self, &inputs, &mut sink).await {
+            Err(SegmentError::Damaged { id, .. }) if self.heal(id, None).await? => {
                 sink = MergeBuffer::default();
-                merge.copy_from(self, &inputs, &mut sink).await?;
+                merge.copy(self, &inputs, &mut sink).await?;
             }
             copied => copied?,
         }
@@ -319,8 +310,9 @@ impl RemoteShard {
     }
 }
 
-impl SegmentRead for RemoteShard {
-    async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentStoreError> {
+#[async_trait]
+impl Segments for RemoteShard {
+    async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentError> {
         let stored = self.table.lock().get(id)?;
         if let Some(batch) = self.locate_without_index(&stored, extent) {
             return Ok(vec![batch]);
@@ -333,7 +325,7 @@ impl SegmentRead for RemoteShard {
         let request = ReadRequest { within: range.clone(), range, total: stored.index_bytes };
         let block = flatten(self.read_cached(&self.index, id, &name, request).await?);
         check_block(extent, &block, stored.data_bytes)
-            .map_err(|error| SegmentStoreError::of_index(id, &name, &error))?;
+            .map_err(|error| SegmentError::of_index(id, &name, &error))?;
         Ok(decode_block(id, &block))
     }
 
@@ -355,9 +347,7 @@ impl SegmentRead for RemoteShard {
         }
         Ok(values)
     }
-}
 
-impl SegmentHints for RemoteShard {
     /// A local replica stores batches in its log, in write order.
     fn is_interleaved(&self) -> bool {
         self.tiers.is_none() && self.log.is_local(&self.folder)
@@ -382,10 +372,6 @@ impl SegmentHints for RemoteShard {
         self.prefetch_retained(batches)
     }
 
-    fn read_ahead(&self, _: &BatchAt, _: &[(SegmentId, Extent)], _: u64) {}
-}
-
-impl SegmentSeal for RemoteShard {
     fn active_bytes(&self) -> u64 {
         self.active_bytes.load(Ordering::Relaxed)
     }
@@ -416,15 +402,13 @@ impl SegmentSeal for RemoteShard {
         }
         self.write(SegmentId::sealed(slots.start), slots, &batches, values, &[]).await
     }
-}
 
-impl SegmentCatalog for RemoteShard {
     async fn begin(
         &self,
         epoch: Epoch,
         head: Slot,
         mut manifest: ManifestStream<'_>,
-    ) -> Result<(), SegmentStoreError> {
+    ) -> Result<(), SegmentError> {
         let mut table = SegmentTable::default();
         while let Some(pairs) = manifest.try_next().await? {
             table.restore(pairs).map_err(|error| unreadable_manifest_error(&error))?;
@@ -438,7 +422,7 @@ impl SegmentCatalog for RemoteShard {
         head: Slot,
         removed: &[RangeInclusive<Bytes>],
         added: Vec<(Bytes, Bytes)>,
-    ) -> Result<bool, SegmentStoreError> {
+    ) -> Result<bool, SegmentError> {
         let mut table = SegmentTable::default();
         table.restore(added).map_err(|error| unreadable_manifest_error(&error))?;
         self.table.lock().update(removed, table);
@@ -447,7 +431,7 @@ impl SegmentCatalog for RemoteShard {
         Ok(true)
     }
 
-    fn manifest_entries(&self, end: Slot) -> Vec<Arc<dyn ManifestEntry>> {
+    fn manifest(&self, end: Slot) -> Vec<Arc<dyn ManifestEntry>> {
         let below = self.table.lock().checkpoint(end);
         below.into_iter().map(|stored| stored as Arc<dyn ManifestEntry>).collect()
     }
@@ -459,37 +443,25 @@ impl SegmentCatalog for RemoteShard {
         self.evict_entries_below(end);
     }
 
-    async fn list_except(&self, skipped: &[SegmentId]) -> Result<Vec<CompressedSegment>, SegmentStoreError> {
+    async fn list_except(&self, skipped: &[SegmentId]) -> Result<Vec<CompressedSegment>, SegmentError> {
         let table = self.table.lock();
         let listed = table.current().filter(|stored| skipped.binary_search(&stored.info.id).is_err());
         Ok(listed.map(|stored| stored.info.clone()).collect())
     }
-}
 
-impl SegmentMerge for RemoteShard {
     fn can_combine(&self) -> bool {
         true
     }
 
-    /// Sealing sorts a segment by partition already.
-    async fn next_unsorted(&self, _: Range<Slot>) -> Result<Option<SegmentInfo>, SegmentStoreError> {
-        Ok(None)
-    }
-
-    async fn merge(
-        &self,
-        merge: &Merge,
-        kind: MergeKind,
-        may_repair: &MayRepair<'_>,
-    ) -> Result<Option<SegmentInfo>, SegmentStoreError> {
+    async fn merge(&self, merge: &Merge, kind: MergeKind) -> Result<Option<SegmentInfo>, SegmentError> {
         self.delete_abandoned_parts().await?;
         let inputs = self.merge_inputs(merge)?;
         let extents = inputs.iter().flat_map(|stored| stored.info.extents.iter()).map(|(_, extent)| extent);
         let groups = self.lifetimes.groups_for_merge(merge, extents);
         if kind == MergeKind::Combine {
-            return self.merge_by_parts(merge, &inputs, groups, may_repair).await;
+            return self.merge_by_parts(merge, &inputs, groups).await;
         }
-        let merged = self.merge_stored(merge, &inputs, groups, may_repair).await?;
+        let merged = self.merge_stored(merge, &inputs, groups).await?;
         if let Some((first, last)) = inputs.first().zip(inputs.last()).filter(|_| !merge.rewrite.is_empty()) {
             self.erase_leftovers(&(first.info.slots.start..last.info.slots.end)).await;
         }
@@ -500,7 +472,7 @@ impl SegmentMerge for RemoteShard {
         self.table.lock().replaced()
     }
 
-    async fn delete_segment(&self, id: SegmentId) -> Result<(), SegmentError> {
+    async fn delete(&self, id: SegmentId) -> Result<(), SegmentError> {
         self.delete_abandoned_parts().await?;
         let Ok(stored) = self.table.lock().get(id) else { return Ok(()) };
         if stored.info.slots.end > self.head() {
@@ -529,10 +501,8 @@ impl SegmentMerge for RemoteShard {
         self.cache.evict(&self.index_name(&stored.blob_name), stored.index_bytes);
         Ok(())
     }
-}
 
-impl SegmentMaintain for RemoteShard {
-    async fn check_except(&self, dead: &[SegmentId]) -> Result<StorageCheck, SegmentStoreError> {
+    async fn check(&self, dead: &[SegmentId]) -> Result<StorageCheck, SegmentError> {
         Ok(self.compare_with_stores(dead, &self.list_entries_if_any_is_retained().await?).await?.0)
     }
 
@@ -540,7 +510,7 @@ impl SegmentMaintain for RemoteShard {
         self.sweep_leftovers().await
     }
 
-    async fn tier(&self, tiering: Tiering<'_>) -> Result<(), SegmentStoreError> {
+    async fn tier(&self, tiering: Tiering<'_>) -> Result<(), SegmentError> {
         match &self.tiers {
             Some(tiers) => self.copy_and_evict(tiers, tiering).await,
             None => Ok(()),
@@ -555,11 +525,9 @@ impl SegmentMaintain for RemoteShard {
         };
         self.repair_index_and_part(&stored, part).await
     }
-}
 
-impl SegmentSpace for RemoteShard {
-    fn make_room(&self, _: u64) -> Option<BoxFuture<'_, ()>> {
-        None
+    fn pressure(&self) -> Option<SpacePressure> {
+        Driver::pressure(self)
     }
 
     fn room(&self) -> u64 {

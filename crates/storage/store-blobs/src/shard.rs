@@ -9,13 +9,12 @@ use std::{
     time::Duration,
 };
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{
-    BlobInfo, Blobs, Driver, DriverError, Key, Listing, Name, PutError, Small, SpacePressure, Value,
-    WriteGate, Written,
-    internal::{JournalAppend, JournalRead, JournalTrim, Lifetimes},
-    value_bytes,
+    BlobInfo, Blobs, Driver, DriverError, Key, Lifetimes, Listing, Name, PutError, Small, SpacePressure,
+    Value, WriteGate, Written, value_bytes,
 };
 use parking_lot::Mutex;
 
@@ -105,14 +104,12 @@ impl RemoteShard {
         Self { sweep_percent_max, ..self }
     }
 
-    /// Stores topics of different lifetimes in separate parts. It is not a stable interface.
-    #[doc(hidden)]
+    /// Stores topics of different lifetimes in separate parts.
     pub fn with_lifetimes(self, lifetimes: Arc<Lifetimes>) -> Self {
         Self { lifetimes, ..self }
     }
 
-    /// Refuses records while this backlog is full. It is not a stable interface.
-    #[doc(hidden)]
+    /// Refuses records while this backlog is full.
     pub fn with_backlog(self, backlog: Arc<Backlog>) -> Self {
         Self { backlog: Some(backlog), ..self }
     }
@@ -144,7 +141,9 @@ impl RemoteShard {
     }
 }
 
-impl JournalRead for RemoteShard {
+#[deny(clippy::missing_trait_methods)]
+#[async_trait]
+impl Driver for RemoteShard {
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
         let Name::Entry(key) = name else { return self.driver.get(name).await };
         if let Some(value) = self.entries.get(key) {
@@ -193,9 +192,7 @@ impl JournalRead for RemoteShard {
         }
         confirmed
     }
-}
 
-impl JournalAppend for RemoteShard {
     async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
         if let Name::Entry(key) = name {
             self.add_to_backlog(key, &value);
@@ -223,9 +220,7 @@ impl JournalAppend for RemoteShard {
     fn pressure(&self) -> Option<SpacePressure> {
         self.driver.pressure()
     }
-}
 
-impl JournalTrim for RemoteShard {
     async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
         match listing {
             Listing::EntriesBelow(end) => self.list_trimmable_entries(end).await,

@@ -14,7 +14,6 @@ use bytes::Bytes;
 use klamm_model::{Bug, PartitionId, planted};
 use klamm_store::{
     BatchCheck, BlobError, BlobInfo, Blobs, Extent, Keep, KeepOf, Place, SegmentError, Tiering, Value,
-    internal::SegmentStoreError,
 };
 use parking_lot::Mutex;
 
@@ -223,7 +222,7 @@ impl RemoteShard {
         &self,
         tiers: &Tiers,
         tiering: Tiering<'_>,
-    ) -> Result<(), SegmentStoreError> {
+    ) -> Result<(), SegmentError> {
         let segments: Vec<_> =
             self.table.lock().current().filter(|stored| stored.data_bytes > 0).cloned().collect();
         let names_of = |stored: &Arc<StoredSegment>| -> Vec<Arc<str>> {
@@ -249,7 +248,7 @@ impl RemoteShard {
                     Ok(None) => continue,
                     Ok(Some(bytes)) => tiers.put_far(name, bytes).await.map_err(io)?,
                     // The segment was replaced. Any of its parts that are still needed are copied with its successor.
-                    Err(SegmentStoreError::Other(SegmentError::Gone(_))) => break,
+                    Err(SegmentError::Gone(_)) => break,
                     // One failed part must not block the copying of the others.
                     Err(error) => {
                         result = Err(error);
@@ -288,7 +287,7 @@ impl RemoteShard {
         number: usize,
         batches: &mut Option<Vec<PartBatches>>,
         check: BatchCheck,
-    ) -> Result<Option<Bytes>, SegmentStoreError> {
+    ) -> Result<Option<Bytes>, SegmentError> {
         let (id, part) = (stored.info.id, &stored.parts[number]);
         let name = self.segment_name(&part.blob_name);
         for is_repaired in [false, true] {
@@ -310,7 +309,7 @@ impl RemoteShard {
                 break;
             }
         }
-        Err(SegmentError::Damaged { id, what: "it stays on the disks, and is not copied".to_owned() }.into())
+        Err(SegmentError::Damaged { id, what: "it stays on the disks, and is not copied".to_owned() })
     }
 }
 

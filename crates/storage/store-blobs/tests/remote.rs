@@ -7,7 +7,6 @@ use bytes::Bytes;
 use klamm_model::{PartitionId, ShardId};
 use klamm_store::{
     BatchAt, BlobError, BlobInfo, Blobs, Driver, Name, Value, Written, flatten,
-    internal::Adapter,
     memory::{MemoryBlobs, MemoryStore},
     suite::{self, Harness},
 };
@@ -22,7 +21,7 @@ struct RemoteHarness {
 
 #[async_trait]
 impl Harness for RemoteHarness {
-    type Driver = Adapter<RemoteShard>;
+    type Driver = RemoteShard;
     const KEEPS_WHAT_IT_READ: bool = true;
 
     async fn fresh() -> Self {
@@ -30,9 +29,9 @@ impl Harness for RemoteHarness {
     }
 
     /// Creates a new handle on the same stores, as another process would.
-    async fn handle(&self) -> Arc<Adapter<RemoteShard>> {
+    async fn handle(&self) -> Arc<RemoteShard> {
         let (driver, log) = (Arc::clone(&self.journal) as _, Arc::clone(&self.log) as Arc<dyn Blobs>);
-        Adapter::wrap(RemoteShard::new(
+        Arc::new(RemoteShard::new(
             suite::SHARD,
             driver,
             log,
@@ -69,13 +68,7 @@ async fn journal() {
 async fn cached_entries_do_not_survive_a_failover() {
     fn connect(store: Arc<dyn Driver>) -> Arc<dyn Driver> {
         let blobs: Arc<dyn Blobs> = Arc::new(MemoryBlobs::default());
-        Adapter::wrap(RemoteShard::new(
-            suite::SHARD,
-            store,
-            Arc::clone(&blobs),
-            blobs,
-            BlockCache::new(1 << 20),
-        ))
+        Arc::new(RemoteShard::new(suite::SHARD, store, Arc::clone(&blobs), blobs, BlockCache::new(1 << 20)))
     }
     suite::all_passed(&suite::failover_outcomes(connect).await);
 }
@@ -98,7 +91,7 @@ async fn a_sweep_removes_what_earlier_owners_left() {
     }
     remote.log.put(&format!("{folder}/segments/another"), vec!["x".into()]).await.unwrap();
     let shard = remote.handle().await;
-    shard.begin(Epoch(5), Slot(0), Vec::new()).await.unwrap();
+    shard.begin(Epoch(5), Slot(0), Box::pin(futures_util::stream::empty())).await.unwrap();
     shard.sweep().await.unwrap();
     let left: Vec<_> = remote.log.list(&folder).await.unwrap().into_iter().map(|info| info.name).collect();
     assert_eq!(left, [name(5), name(6), format!("{folder}/segments/another")]);
@@ -123,7 +116,7 @@ async fn missing_segment_is_damage_unless_a_successor_took_over() {
     };
     let first = remote.handle().await;
     let owner = acquire(&Carrier::new(Arc::clone(&first), suite::SHARD), claim(1)).await.unwrap();
-    first.begin(owner.epoch, Slot(0), Vec::new()).await.unwrap();
+    first.begin(owner.epoch, Slot(0), Box::pin(futures_util::stream::empty())).await.unwrap();
     let batch = BatchAt {
         base_offset: 0,
         last_offset: 0,
@@ -159,7 +152,7 @@ async fn a_sweep_of_an_implausible_share_stops() {
     }
     for (percent, left) in [(50, 5), (100, 0)] {
         let journal = Arc::new(klamm_store::memory::MemoryStore::default());
-        let shard = Adapter::wrap(
+        let shard = Arc::new(
             RemoteShard::new(
                 ShardId(7),
                 journal,
@@ -169,7 +162,7 @@ async fn a_sweep_of_an_implausible_share_stops() {
             )
             .with_sweep_percent_max(percent),
         );
-        shard.begin(Epoch(2), Slot(9), Vec::new()).await.unwrap();
+        shard.begin(Epoch(2), Slot(9), Box::pin(futures_util::stream::empty())).await.unwrap();
         shard.sweep().await.unwrap();
         assert_eq!(blobs.list("shard-0007").await.unwrap().len(), left);
     }
@@ -206,7 +199,7 @@ async fn a_half_deleted_segment_is_not_damage() {
     use klamm_store::{BatchTime, Key, Place, SegmentError, Segments as _, entry::HEADER_BYTES};
     let (log, index) = (Arc::new(Undeletable(MemoryBlobs::default())), Arc::new(MemoryBlobs::default()));
     let journal = Arc::new(MemoryStore::default());
-    let shard = Adapter::wrap(RemoteShard::new(suite::SHARD, journal, log, index, BlockCache::new(1 << 20)));
+    let shard = Arc::new(RemoteShard::new(suite::SHARD, journal, log, index, BlockCache::new(1 << 20)));
     let key = Key { epoch: Epoch(1), slot: Slot(0) };
     let entry = vec![vec![0; HEADER_BYTES].into(), "batch".into()];
     shard.put(Name::Entry(key), entry, Written::ignore()).await.unwrap();
@@ -225,7 +218,7 @@ async fn a_half_deleted_segment_is_not_damage() {
 async fn index_of_a_later_version_is_not_damage() {
     use klamm_model::{Epoch, Slot, TopicId};
     use klamm_store::{
-        BatchTime, Key, Place, SegmentError, Segments as _,
+        BatchTime, Key, Place, Segments as _,
         entry::{HEADER_BYTES, crc32c},
     };
     for is_newer in [true, false] {
@@ -249,7 +242,6 @@ async fn index_of_a_later_version_is_not_damage() {
         remote.index.put(&name, vec![block.into()]).await.unwrap();
 
         let error = shard.index(segment.id, &segment.extents[0]).await.unwrap_err();
-        assert!(matches!(error, SegmentError::Damaged { .. }), "{error}");
-        assert_eq!(error.is_damage(&*shard), !is_newer, "{error}");
+        assert_eq!(error.fault(), klamm_store::Fault::undecodable(is_newer), "{error}");
     }
 }

@@ -8,9 +8,8 @@ use futures_util::future::BoxFuture;
 use klamm_env::Clock;
 use klamm_model::ShardId;
 use klamm_store::{
-    Backend, BlobError, Blobs, ConnectError, Driver, DriverError, Pace, StagedLocation, Staging,
+    Backend, BlobError, Blobs, ConnectError, Driver, DriverError, HeldCounts, Pace, StagedLocation, Staging,
     StagingWriter, Usage,
-    internal::{Adapter, HeldCounts},
 };
 use parking_lot::Mutex;
 use tokio::{sync::watch, task::JoinSet};
@@ -72,7 +71,7 @@ impl BundlingBackend {
     /// # Errors
     /// If the store fails, or a later release wrote a bundle.
     pub async fn unchained_driver(&self, shard: ShardId) -> Result<Arc<dyn Driver>, DriverError> {
-        Ok(Adapter::wrap(UnchainedDriver::open(Arc::clone(&self.shared), shard).await?))
+        Ok(Arc::new(UnchainedDriver::open(Arc::clone(&self.shared), shard).await?))
     }
 
     /// Sets the mean times between small puts. With zero, shards put their entries directly.
@@ -111,7 +110,7 @@ impl Backend for BundlingBackend {
         if shard == ShardId::CLUSTER {
             return self.shared.backend.driver(shard);
         }
-        Adapter::wrap(BundlingDriver::new(Arc::clone(&self.shared), shard))
+        Arc::new(BundlingDriver::new(Arc::clone(&self.shared), shard))
     }
 
     fn pace(&self) -> Pace {

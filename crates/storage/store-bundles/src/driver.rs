@@ -11,14 +11,13 @@ use std::{
     time::Duration,
 };
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
-use klamm_model::{Bug, FormatLevel, ShardId, Slot, planted};
+use klamm_model::{Bug, ShardId, Slot, planted};
 use klamm_store::{
     Carrier, Driver, DriverError, EntryKind, Head, Header, Journal as _, Key, LARGE_PUT_BYTES, Listing, Name,
-    PutError, Small, SpacePressure, Staged, Value, WriteGate, Written, flatten,
-    internal::{Adapter, JournalAppend, JournalRead, JournalTrim, small},
-    value_bytes,
+    PutError, Small, SpacePressure, Staged, Value, WriteGate, Written, flatten, small, value_bytes,
 };
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -126,7 +125,7 @@ pub(crate) async fn confirm_direct(
 
 /// Reads the key of a shard's head from the store.
 pub(crate) async fn read_head(shared: &Arc<Shared>, shard: ShardId) -> Result<Option<Key>, DriverError> {
-    let journal = Carrier::new(Adapter::wrap(BundlingDriver::new(Arc::clone(shared), shard)), shard);
+    let journal = Carrier::new(Arc::new(BundlingDriver::new(Arc::clone(shared), shard)), shard);
     let head = journal.head().await.map_err(|error| DriverError::new("read a head marker", error))?;
     Ok(head.map(|head| Key { epoch: head.key_epoch, slot: head.slot }))
 }
@@ -286,7 +285,9 @@ impl BundlingDriver {
     }
 }
 
-impl JournalRead for BundlingDriver {
+#[deny(clippy::missing_trait_methods)]
+#[async_trait]
+impl Driver for BundlingDriver {
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
         if let Name::Entry(key) = name {
             self.index_up_to(key).await?;
@@ -337,9 +338,7 @@ impl JournalRead for BundlingDriver {
         let is_bundled = matches!(name, Name::Entry(key) if self.index.lock().entries.contains_key(&key));
         Ok(is_bundled || confirm_direct(&*self.direct, name, prefix).await?)
     }
-}
 
-impl JournalAppend for BundlingDriver {
     async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
         let header = header(&value);
         if let Some(Header { kind: EntryKind::Records, key, payload_bytes: 1.., .. }) = header {
@@ -387,9 +386,7 @@ impl JournalAppend for BundlingDriver {
     fn pressure(&self) -> Option<SpacePressure> {
         self.direct.pressure()
     }
-}
 
-impl JournalTrim for BundlingDriver {
     async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
         let now = self.shared.clock.monotonic();
         let missing = self.direct_names.lock().missing_listing(listing, now);
@@ -417,9 +414,7 @@ impl JournalTrim for BundlingDriver {
     }
 
     fn can_retain(&self, key: Key) -> bool {
-        // The writer starts at the format level that also allows retained entries.
-        const _: () = assert!(FormatLevel::BUNDLES.0 >= FormatLevel::RETAINED_ENTRIES.0);
-        let is_allowed = self.shared.state.lock().is_started;
-        is_allowed && self.index.lock().unlinked.contains(&key) && self.direct.can_retain(key)
+        let is_started = self.shared.state.lock().is_started;
+        is_started && self.index.lock().unlinked.contains(&key) && self.direct.can_retain(key)
     }
 }

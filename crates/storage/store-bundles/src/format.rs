@@ -9,7 +9,7 @@
 use std::ops::Range;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use klamm_model::{Epoch, FormatLevel, NEWER_RELEASE_PHRASE, ShardId, Slot, record_format_level_use};
+use klamm_model::{Epoch, NEWER_RELEASE_PHRASE, ShardId, Slot};
 use klamm_store::{Key, Value, entry::crc32c, slice, value_bytes};
 
 /// The folder of all bundle logs among a store's blobs.
@@ -81,7 +81,6 @@ pub(crate) struct Row {
 /// Encodes the directory of a bundle with these entries and their sizes.
 pub(crate) fn encode_directory(entries: &[(ShardId, Key, usize)]) -> Bytes {
     assert!(entries.len() <= ENTRIES_MAX, "the directory fits into the prefix");
-    record_format_level_use(FormatLevel::BUNDLES);
     let mut out = BytesMut::with_capacity(HEADER_BYTES + entries.len() * ROW_BYTES + CRC_BYTES);
     out.put_slice(BUNDLE_MAGIC);
     out.put_u8(VERSION);
@@ -121,7 +120,6 @@ pub(crate) fn decode_directory(prefix: &[u8]) -> Result<Vec<Row>, DecodeError> {
 
 pub(crate) fn add_link(log: Option<LogId>, mut value: Value) -> Value {
     let Some(log) = log else { return value };
-    record_format_level_use(FormatLevel::BUNDLES);
     let mut link = BytesMut::with_capacity(LINK_BYTES);
     link.put_slice(LINK_START);
     link.put_u128(log.writer.0);

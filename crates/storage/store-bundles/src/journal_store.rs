@@ -9,14 +9,12 @@ use std::{ops::Range, sync::Arc, time::Duration};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::try_join;
-use klamm_model::{Epoch, FormatLevel, ShardId, Slot, record_format_level_use};
+use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{
     Backend, Blobs, ConnectError, Driver, DriverError, Header, Key, Listing, Name, Pace, PutError, Small,
     SpacePressure, Usage, Value, WriteGate, Written,
     entry::{HEADER_BYTES, crc32c},
-    flatten,
-    internal::{Adapter, JournalAppend, JournalRead, JournalTrim},
-    value_bytes,
+    flatten, value_bytes,
 };
 
 use crate::recent_entries::KeptEntries;
@@ -55,7 +53,7 @@ impl Backend for JournalBackend {
     }
 
     fn driver(&self, shard: ShardId) -> Arc<dyn Driver> {
-        Adapter::wrap(RoutingDriver {
+        Arc::new(RoutingDriver {
             bucket: self.bucket.driver(shard),
             database: self.database.driver(shard),
             kept: Arc::new(KeptEntries::new(shard, Arc::clone(&self.database), self.bucket.driver(shard))),
@@ -146,7 +144,9 @@ impl RoutingDriver {
     }
 }
 
-impl JournalRead for RoutingDriver {
+#[deny(clippy::missing_trait_methods)]
+#[async_trait]
+impl Driver for RoutingDriver {
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
         self.store_of(name).get(name).await?.map(decode_crossing).transpose()
     }
@@ -186,15 +186,12 @@ impl JournalRead for RoutingDriver {
     async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
         self.store_of(name).confirm(name, encode_crossing(prefix).as_deref().unwrap_or(prefix)).await
     }
-}
 
-impl JournalAppend for RoutingDriver {
     async fn put(&self, name: Name, mut value: Value, written: Written) -> Result<(), PutError> {
         if is_in_database(name) {
             return self.put_in_database(name, value, written).await;
         }
         if let Some(crossing) = bare_header(&value).and_then(|header| encode_crossing(&header)) {
-            record_format_level_use(FormatLevel::JOURNAL_STORE);
             value = vec![crossing];
         }
         self.bucket.put(name, value, written).await
@@ -215,9 +212,7 @@ impl JournalAppend for RoutingDriver {
     fn pressure(&self) -> Option<SpacePressure> {
         self.database.pressure().or_else(|| self.bucket.pressure())
     }
-}
 
-impl JournalTrim for RoutingDriver {
     async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
         self.list(listing).await
     }

@@ -85,8 +85,8 @@ impl Store {
     }
 }
 
-fn journal(broker: &BundlingBackend, shard: ShardId) -> Carrier<Arc<dyn Driver>> {
-    Carrier::new(Arc::new(broker.driver(shard)), shard)
+fn journal(broker: &BundlingBackend, shard: ShardId) -> Carrier<dyn Driver> {
+    Carrier::new(broker.driver(shard), shard)
 }
 
 async fn pass(gate: &dyn WriteGate, bytes: usize) {
@@ -97,7 +97,7 @@ async fn pass(gate: &dyn WriteGate, bytes: usize) {
 
 struct Owner {
     shard: ShardId,
-    journal: Carrier<Arc<dyn Driver>>,
+    journal: Carrier<dyn Driver>,
     at: Ownership,
 }
 
@@ -204,7 +204,8 @@ async fn entry_between_scan_and_takeover_is_kept() {
     };
     let claim =
         Claim { shard, writer: 2, nonce: Nonce([1; 16]), time_ms: 0, epoch_above: Epoch(0), only_at: None };
-    let taken = klamm_store::acquire_when(&journal(&new, shard), claim, write_once).await.unwrap();
+    let check = |_| futures_util::FutureExt::map(write_once(), Ok::<(), klamm_store::AcquireError>);
+    let taken = klamm_store::acquire_checked(&journal(&new, shard), claim, check).await.unwrap();
     assert_eq!((taken.takeover, store.scan(1).await.unwrap()), (Slot(4), vec![1, 2, 3]));
 }
 

@@ -3,12 +3,13 @@
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use klamm_model::{ShardId, Slot};
 use klamm_store::{
     Driver, DriverError, Key, Listing, Name, PutError, Small, SpacePressure, Value, WriteGate, Written,
-    internal::{JournalAppend, JournalRead, JournalTrim, entry_range, small},
+    entry_range, small,
 };
 
 use crate::{
@@ -54,7 +55,9 @@ impl UnchainedDriver {
     }
 }
 
-impl JournalRead for UnchainedDriver {
+#[deny(clippy::missing_trait_methods)]
+#[async_trait]
+impl Driver for UnchainedDriver {
     /// A direct value takes precedence, because Takeovers are direct.
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
         if let Some(value) = self.direct.get(name).await? {
@@ -94,9 +97,7 @@ impl JournalRead for UnchainedDriver {
         let is_bundled = matches!(name, Name::Entry(key) if self.bundled.contains_key(&key));
         Ok(confirm_direct(&*self.direct, name, prefix).await? || is_bundled)
     }
-}
 
-impl JournalAppend for UnchainedDriver {
     async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
         self.direct.put(name, value, written).await
     }
@@ -114,9 +115,7 @@ impl JournalAppend for UnchainedDriver {
     fn pressure(&self) -> Option<SpacePressure> {
         None
     }
-}
 
-impl JournalTrim for UnchainedDriver {
     async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
         self.list(listing).await
     }

@@ -6,8 +6,7 @@ use std::{mem, sync::Arc, time::Duration};
 
 use klamm_env::{Backoff, LogLimit, watch};
 use klamm_store::{
-    LARGE_PUT_BYTES, PutError, Staged, StagedLocation, Usage, Value, flatten, internal::HeldCounts,
-    value_bytes,
+    HeldCounts, LARGE_PUT_BYTES, PutError, Staged, StagedLocation, Usage, Value, flatten, value_bytes,
 };
 use tokio::time::{sleep, timeout};
 

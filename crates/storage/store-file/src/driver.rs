@@ -3,14 +3,14 @@
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_model::Slot;
 use klamm_store::{
-    DriverError, Header, Key, Listing, Name, PutError, Small, SpacePressure, Value, WriteGate, Written,
+    Driver, DriverError, Header, Key, Listing, Name, PutError, Small, SpacePressure, Value, WriteGate,
+    Written,
     entry::{EntryError, HEADER_BYTES, PAYLOAD_BYTES_MAX},
-    flatten,
-    internal::{JournalAppend, JournalRead, JournalTrim, entry_range, small},
-    value_bytes,
+    entry_range, flatten, small, value_bytes,
 };
 use tokio::sync::oneshot;
 
@@ -22,7 +22,8 @@ use crate::{
     writer::Put,
 };
 
-impl JournalRead for FileStore {
+#[async_trait]
+impl Driver for FileStore {
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
         let key = match name {
             Name::Entry(key) => key,
@@ -83,9 +84,7 @@ impl JournalRead for FileStore {
     async fn confirm(&self, _: Name, _: &[u8]) -> Result<bool, DriverError> {
         Ok(true)
     }
-}
 
-impl JournalAppend for FileStore {
     async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
         match name {
             Name::Entry(key) => self.put_entry(key, value, written).await,
@@ -106,9 +105,7 @@ impl JournalAppend for FileStore {
     fn pressure(&self) -> Option<SpacePressure> {
         self.shared.options.space.as_ref()?.pressure()
     }
-}
 
-impl JournalTrim for FileStore {
     async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
         self.list(listing).await
     }

@@ -95,14 +95,6 @@ impl DataFolder {
         Ok(())
     }
 
-    /// Returns the format level that the directory's format stands for.
-    pub fn format_level(&self) -> FormatLevel {
-        let mut levels = (FormatLevel::FIRST.0..=FormatLevel::NEWEST.0).map(FormatLevel);
-        levels
-            .rfind(|level| format_version_for(*level) <= self.format.load(Ordering::Relaxed))
-            .unwrap_or_default()
-    }
-
     /// Returns the path of the data directory.
     pub fn path(&self) -> &Path {
         &self.path

@@ -14,11 +14,7 @@ use std::{
 };
 
 use klamm_model::PartitionId;
-use klamm_store::{
-    Extent, Merge, SegmentError, SegmentId, SegmentInfo,
-    index::encode_directory,
-    internal::{SegmentRead as _, SegmentStoreError},
-};
+use klamm_store::{Extent, Merge, SegmentError, SegmentId, SegmentInfo, Segments, index::encode_directory};
 use tokio::sync::OwnedMutexGuard;
 
 use self::writer::MergeWriter;
@@ -80,10 +76,10 @@ impl FileStore {
         &self,
         merge: &Merge,
         purpose: MergePurpose,
-    ) -> Result<Option<SegmentInfo>, SegmentStoreError> {
+    ) -> Result<Option<SegmentInfo>, SegmentError> {
         let guard = Arc::new(Arc::clone(&self.merge_lock).lock_owned().await);
         if let Some(reason) = self.shared.writer.lock().stop_reason.clone() {
-            return Err(SegmentError::Io(reason).into());
+            return Err(SegmentError::Io(reason));
         }
         self.delete_unused_parts().await?;
         let merged = self.write_merged(merge, purpose, &guard).await;
@@ -99,7 +95,7 @@ impl FileStore {
         merge: &Merge,
         purpose: MergePurpose,
         guard: &MergeGuard,
-    ) -> Result<Option<SegmentInfo>, SegmentStoreError> {
+    ) -> Result<Option<SegmentInfo>, SegmentError> {
         let (id, inputs) = (merge.output()?, self.read_input_infos(merge).await?);
         let mut output = self.reuse_unchanged_parts(merge, &inputs).await?;
         let groups = self.group_partitions(merge, &inputs, &output);
@@ -144,14 +140,14 @@ impl FileStore {
         let bytes = table.bytes() + trailer.file_bytes();
         if let Err(error) = writer.write(&[&parts[..], &directory, &trailer.encode()].concat()).await {
             writer.remove().await;
-            return Err(error.into());
+            return Err(error);
         }
         let register = move |shared: &Shared| shared.catalog.lock().insert_merged(id, trailer, table);
         writer.commit(FileId::Segment(id), Arc::clone(guard), register).await?;
         Ok(Some(SegmentInfo { id, slots, bytes, extents }))
     }
 
-    async fn read_input_infos(&self, merge: &Merge) -> Result<Vec<SegmentInfo>, SegmentStoreError> {
+    async fn read_input_infos(&self, merge: &Merge) -> Result<Vec<SegmentInfo>, SegmentError> {
         let mut inputs = Vec::with_capacity(merge.inputs.len());
         for id in &merge.inputs {
             let trailer = self.shared.catalog.lock().segment(*id).cloned();
@@ -168,7 +164,7 @@ impl FileStore {
         &self,
         merge: &Merge,
         inputs: &[SegmentInfo],
-    ) -> Result<MergeOutput, SegmentStoreError> {
+    ) -> Result<MergeOutput, SegmentError> {
         let mut output = MergeOutput::default();
         let [input] = inputs else { return Ok(output) };
         let table = self.shared.catalog.lock().parts_of(input.id).cloned().unwrap_or_default();
@@ -193,7 +189,7 @@ impl FileStore {
         merge: &Merge,
         id: SegmentId,
         extent: &Extent,
-    ) -> Result<bool, SegmentStoreError> {
+    ) -> Result<bool, SegmentError> {
         let partition = extent.partition;
         if merge.copies_unchanged(extent) {
             return Ok(true);
@@ -235,10 +231,10 @@ impl FileStore {
         merge: &Merge,
         inputs: &[SegmentInfo],
         purpose: MergePurpose,
-    ) -> Result<MergeWriter, SegmentStoreError> {
+    ) -> Result<MergeWriter, SegmentError> {
         let mut writer = MergeWriter::create(&self.shared, merge.output()?, purpose).await?;
-        let copied = match merge.copy_from(self, inputs, &mut writer).await {
-            Ok(()) => writer.write_partition_index_block().await.map_err(SegmentStoreError::from),
+        let copied = match merge.copy(self, inputs, &mut writer).await {
+            Ok(()) => writer.write_partition_index_block().await,
             error => error,
         };
         if let Err(error) = copied {

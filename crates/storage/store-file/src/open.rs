@@ -12,7 +12,7 @@ use std::{
 
 use klamm_env::{Disk, File, OpenMode};
 use klamm_model::{ShardId, Slot};
-use klamm_store::{Carrier, Key, Pace, Segments, ShardStore, Snapshots, internal::Adapter};
+use klamm_store::{Carrier, Key, Pace, Segments, ShardStore, Snapshots};
 
 use self::{
     active::{create_active_file, resume_active_file},
@@ -38,7 +38,7 @@ pub struct OpenedStore {
     /// The store as trait objects for the journal, the segments and the snapshots.
     pub store: ShardStore,
     /// The same store as its concrete type, for [`FileStore::close`].
-    pub files: Arc<Adapter<FileStore>>,
+    pub files: Arc<FileStore>,
     /// A summary of the recovery.
     pub report: OpenReport,
 }
@@ -142,7 +142,7 @@ impl FileStore {
             tracing::warn!(shard = shard.0, %file, from, to, "a journal file has invalid bytes between its entries");
         }
         let recovered = RecoveredState { catalog, writer, heads, gaps };
-        let files = Adapter::wrap(Self::start(disk, folder, shard, options, fatal, recovered));
+        let files = Arc::new(Self::start(disk, folder, shard, options, fatal, recovered));
         let store = ShardStore {
             journal: Arc::new(Carrier::new(Arc::clone(&files), shard)),
             segments: Arc::clone(&files) as Arc<dyn Segments>,

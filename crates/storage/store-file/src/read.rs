@@ -13,10 +13,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use klamm_env::{File, OpenMode};
 use klamm_model::Slot;
-use klamm_store::{
-    BatchAt, Extent, Place, SegmentError, SegmentId, Value, entry::HEADER_BYTES, index,
-    internal::SegmentStoreError,
-};
+use klamm_store::{BatchAt, Extent, Place, SegmentError, SegmentId, Value, entry::HEADER_BYTES, index};
 use parking_lot::Mutex;
 use quick_cache::{
     OptionsBuilder, Weighter,
@@ -205,7 +202,7 @@ impl FileStore {
         &self,
         id: SegmentId,
         extent: &Extent,
-    ) -> Result<Vec<BatchAt>, SegmentStoreError> {
+    ) -> Result<Vec<BatchAt>, SegmentError> {
         let (batches_end, (file, start)) = {
             let catalog = self.shared.catalog.lock();
             let trailer = catalog.segment(id).ok_or(SegmentError::Gone(id))?;
@@ -226,7 +223,7 @@ impl FileStore {
             ))
         })?;
         index::check_block(extent, &block, batches_end - start).map_err(|error| {
-            SegmentStoreError::of_index(id, &format!("its index block at byte {}", extent.index_at), &error)
+            SegmentError::of_index(id, &format!("its index block at byte {}", extent.index_at), &error)
         })?;
         self.reader.cache_index_block(id, extent, block.clone());
         Ok(decode_block_at(id, &block, start))

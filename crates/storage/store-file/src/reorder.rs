@@ -5,7 +5,7 @@
 use std::ops::Range;
 
 use klamm_model::Slot;
-use klamm_store::{Merge, SegmentError, SegmentId, SegmentInfo, internal::SegmentStoreError};
+use klamm_store::{Merge, SegmentError, SegmentId, SegmentInfo};
 
 use crate::{
     FileStore,
@@ -19,7 +19,7 @@ impl FileStore {
     pub(crate) async fn find_unsorted(
         &self,
         slots: Range<Slot>,
-    ) -> Result<Option<SegmentInfo>, SegmentStoreError> {
+    ) -> Result<Option<SegmentInfo>, SegmentError> {
         let trailer = self.shared.catalog.lock().next_sealed(slots.start).cloned();
         let Some(trailer) = trailer else { return Ok(None) };
         if trailer.slots.end > slots.end.min(self.shared.head_slot())
@@ -31,10 +31,7 @@ impl FileStore {
         self.read_segment_info(SegmentId::sealed(trailer.slots.start), trailer).await
     }
 
-    pub(crate) async fn reorder_segment(
-        &self,
-        merge: &Merge,
-    ) -> Result<Option<SegmentInfo>, SegmentStoreError> {
+    pub(crate) async fn reorder_segment(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
         for id in &merge.inputs {
             self.load_into_page_cache(*id).await?;
         }

@@ -1,28 +1,18 @@
-//! Implements the segment traits. Sealing appends an index to a complete journal file, which makes the file a segment. The index is durable
+//! Implements [`Segments`]. Sealing appends an index to a complete journal file, which makes the file a segment. The index is durable
 //! before the trailer is written, so a file with a trailer is intact. After a crash before that point, the file is scanned and sealed
 //! again.
 
-use std::{
-    io,
-    io::IoSlice,
-    ops::{Range, RangeInclusive},
-    sync::Arc,
-    sync::atomic::Ordering,
-};
+use std::{io, io::IoSlice, ops::Range, sync::Arc, sync::atomic::Ordering};
 
-use bytes::Bytes;
+use async_trait::async_trait;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::BoxFuture};
 use klamm_env::File;
-use klamm_model::{Epoch, Offset, PartitionId, Slot};
+use klamm_model::{PartitionId, Slot};
 use klamm_store::{
-    BatchAt, CompressedSegment, Extent, ManifestEntry, ManifestStream, Merge, Place, SegmentError, SegmentId,
-    SegmentInfo, StorageCheck, Tiering, Value,
+    BatchAt, CompressedSegment, Driver, Extent, Merge, MergeKind, Place, SegmentError, SegmentId,
+    SegmentInfo, Segments, SpacePressure, Value,
     entry::HEADER_BYTES,
     index::{decode_directory, encode_blocks, encode_directory},
-    internal::{
-        MayRepair, MergeKind, SegmentCatalog, SegmentHints, SegmentMaintain, SegmentMerge, SegmentRead,
-        SegmentSeal, SegmentSpace, SegmentStoreError,
-    },
 };
 use tokio::sync::oneshot;
 
@@ -41,37 +31,24 @@ const INDEX_BYTES_PER_YIELD: usize = 256 << 10;
 const BATCHES_PER_YIELD: usize = 4096;
 const CONCURRENT_DIRECTORY_READS_MAX: usize = 16;
 
-impl SegmentRead for FileStore {
-    async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentStoreError> {
+#[async_trait]
+impl Segments for FileStore {
+    async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentError> {
         self.read_index(id, extent).await
     }
 
     async fn read(&self, batches: &[BatchAt]) -> Result<Vec<Value>, SegmentError> {
         self.read_batches(batches).await
     }
-}
 
-impl SegmentHints for FileStore {
     fn is_interleaved(&self) -> bool {
         true
-    }
-
-    fn count_in_first_part(&self, batches: &[BatchAt]) -> usize {
-        batches.len()
-    }
-
-    fn prefetch(&self, _: SegmentId, _: &Extent, _: Offset) {}
-
-    fn prefetch_scattered(&self, _: &[BatchAt]) -> bool {
-        false
     }
 
     fn read_ahead(&self, last: &BatchAt, extents: &[(SegmentId, Extent)], bytes: u64) {
         self.start_read_ahead(last, extents, bytes);
     }
-}
 
-impl SegmentSeal for FileStore {
     fn active_bytes(&self) -> u64 {
         self.shared.active_bytes.load(Ordering::Relaxed)
     }
@@ -128,36 +105,8 @@ impl SegmentSeal for FileStore {
         self.shared.allocation_retry.notify_one();
         Ok(SegmentInfo { id, slots, bytes, extents })
     }
-}
 
-impl SegmentCatalog for FileStore {
-    /// The directory lists the segments, so the manifest is read only to report its errors.
-    async fn begin(
-        &self,
-        _: Epoch,
-        _: Slot,
-        mut manifest: ManifestStream<'_>,
-    ) -> Result<(), SegmentStoreError> {
-        while manifest.try_next().await?.is_some() {}
-        Ok(())
-    }
-
-    fn update_manifest(
-        &self,
-        _: Slot,
-        _: &[RangeInclusive<Bytes>],
-        _: Vec<(Bytes, Bytes)>,
-    ) -> Result<bool, SegmentStoreError> {
-        Ok(false)
-    }
-
-    fn manifest_entries(&self, _: Slot) -> Vec<Arc<dyn ManifestEntry>> {
-        Vec::new()
-    }
-
-    fn head_moved(&self, _: Slot) {}
-
-    async fn list_except(&self, skipped: &[SegmentId]) -> Result<Vec<CompressedSegment>, SegmentStoreError> {
+    async fn list_except(&self, skipped: &[SegmentId]) -> Result<Vec<CompressedSegment>, SegmentError> {
         // Wait for a merge that is committing: it holds this lock until its segment is in the catalog, even if its caller was canceled.
         let _guard = self.merge_lock.lock().await;
         let mut segments = self.shared.catalog.lock().segments();
@@ -168,23 +117,12 @@ impl SegmentCatalog for FileStore {
             futures_util::stream::iter(reads).buffered(CONCURRENT_DIRECTORY_READS_MAX).try_collect().await?;
         Ok(infos.into_iter().flatten().collect())
     }
-}
 
-impl SegmentMerge for FileStore {
-    fn can_combine(&self) -> bool {
-        false
-    }
-
-    async fn next_unsorted(&self, slots: Range<Slot>) -> Result<Option<SegmentInfo>, SegmentStoreError> {
+    async fn next_unsorted(&self, slots: Range<Slot>) -> Result<Option<SegmentInfo>, SegmentError> {
         self.find_unsorted(slots).await
     }
 
-    async fn merge(
-        &self,
-        merge: &Merge,
-        kind: MergeKind,
-        _: &MayRepair<'_>,
-    ) -> Result<Option<SegmentInfo>, SegmentStoreError> {
+    async fn merge(&self, merge: &Merge, kind: MergeKind) -> Result<Option<SegmentInfo>, SegmentError> {
         match kind {
             MergeKind::Copy | MergeKind::Combine => self.merge_segments(merge, MergePurpose::Clean).await,
             MergeKind::Reorder => self.reorder_segment(merge).await,
@@ -195,7 +133,7 @@ impl SegmentMerge for FileStore {
         self.shared.catalog.lock().replaced()
     }
 
-    async fn delete_segment(&self, id: SegmentId) -> Result<(), SegmentError> {
+    async fn delete(&self, id: SegmentId) -> Result<(), SegmentError> {
         let _guard = self.seal_lock.lock().await;
         self.shared.wait_until_durable().await.map_err(|error| SegmentError::Io(error.to_string()))?;
         self.record_deletions(Some(id)).await?;
@@ -219,29 +157,11 @@ impl SegmentMerge for FileStore {
             .await
             .inspect_err(|_| self.shared.catalog.lock().insert(first, file))
     }
-}
 
-impl SegmentMaintain for FileStore {
-    async fn check_except(&self, _: &[SegmentId]) -> Result<StorageCheck, SegmentStoreError> {
-        let segments = self.list_except(&[]).await?;
-        let bytes = segments.iter().map(|info| info.bytes).sum();
-        Ok(StorageCheck { segments: segments.len(), bytes, ..StorageCheck::default() })
+    fn pressure(&self) -> Option<SpacePressure> {
+        Driver::pressure(self)
     }
 
-    async fn sweep(&self) -> Result<(), SegmentError> {
-        Ok(())
-    }
-
-    async fn tier(&self, _: Tiering<'_>) -> Result<(), SegmentStoreError> {
-        Ok(())
-    }
-
-    async fn heal(&self, _: SegmentId, _: Option<&BatchAt>) -> Result<bool, SegmentError> {
-        Ok(false)
-    }
-}
-
-impl SegmentSpace for FileStore {
     fn make_room(&self, bytes: u64) -> Option<BoxFuture<'_, ()>> {
         let receiver = self.shared.submit_reservation(bytes)?;
         Some(receiver.map(drop).boxed())
@@ -306,7 +226,7 @@ impl FileStore {
         &self,
         id: SegmentId,
         trailer: Trailer,
-    ) -> Result<Option<CompressedSegment>, SegmentStoreError> {
+    ) -> Result<Option<CompressedSegment>, SegmentError> {
         let info = self.read_segment_info(id, trailer).await?;
         Ok(info.as_ref().map(CompressedSegment::new))
     }
@@ -317,7 +237,7 @@ impl FileStore {
         &self,
         id: SegmentId,
         trailer: Trailer,
-    ) -> Result<Option<SegmentInfo>, SegmentStoreError> {
+    ) -> Result<Option<SegmentInfo>, SegmentError> {
         let damaged = |what| SegmentError::Damaged { id, what };
         let parts_bytes = match self.shared.catalog.lock().parts_of(id).map(PartTable::bytes) {
             None if trailer.has_parts => return Ok(None),
@@ -326,15 +246,15 @@ impl FileStore {
         let file = match self.handle(FileId::Segment(id)).await {
             Ok(file) => file,
             Err(ReadError::Gone) => return Ok(None),
-            Err(ReadError::Exhausted(what)) => return Err(SegmentError::Io(what).into()),
-            Err(ReadError::Io(what)) => return Err(damaged(what).into()),
+            Err(ReadError::Exhausted(what)) => return Err(SegmentError::Io(what)),
+            Err(ReadError::Io(what)) => return Err(damaged(what)),
         };
         let read = file.read_at(trailer.directory_at, trailer.directory_bytes as usize).await;
         let path = self.shared.file_path(FileId::Segment(id));
         let bytes = read.map_err(|error| damaged(format!("cannot read {}: {error}", path.display())))?;
         let extents =
             decode_directory(&bytes, if trailer.has_parts { parts_bytes } else { trailer.directory_at })
-                .map_err(|error| SegmentStoreError::of_index(id, "its directory", &error))?;
+                .map_err(|error| SegmentError::of_index(id, "its directory", &error))?;
         let bytes = parts_bytes + trailer.file_bytes();
         Ok(Some(SegmentInfo { id, slots: trailer.slots, bytes, extents }))
     }

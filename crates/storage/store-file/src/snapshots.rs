@@ -2,11 +2,9 @@
 
 use std::io;
 
+use async_trait::async_trait;
 use bytes::Bytes;
-use klamm_store::{
-    SnapshotError,
-    internal::{ChunkStore, ChunkStoreError},
-};
+use klamm_store::{SnapshotError, Snapshots};
 
 use crate::{
     FileStore,
@@ -17,8 +15,9 @@ use crate::{
     },
 };
 
-impl ChunkStore for FileStore {
-    async fn put_chunk(&self, name: &str, bytes: Bytes) -> Result<(), SnapshotError> {
+#[async_trait]
+impl Snapshots for FileStore {
+    async fn put(&self, name: &str, bytes: Bytes) -> Result<(), SnapshotError> {
         let path = self.chunk_path(name)?;
         let _guard = self.snapshot_lock.lock().await;
         self.shared.disk.replace(&path, &chunk::encode(&bytes)).await.map_err(|error| {
@@ -30,7 +29,7 @@ impl ChunkStore for FileStore {
         })
     }
 
-    async fn get_chunk(&self, name: &str) -> Result<Bytes, ChunkStoreError> {
+    async fn get(&self, name: &str) -> Result<Bytes, SnapshotError> {
         let path = self.chunk_path(name)?;
         let file = self.shared.disk.read(&path).await;
         let damaged = |what| SnapshotError::Damaged { name: name.to_owned(), what };
@@ -46,16 +45,12 @@ impl ChunkStore for FileStore {
         let bytes = chunk::decode(&file).map_err(|error| {
             let is_newer = matches!(error, FormatError::Newer(_));
             let what = error.text(&path.display().to_string(), chunk::VERSION);
-            if is_newer { ChunkStoreError::Newer { what } } else { damaged(what).into() }
+            if is_newer { SnapshotError::TooNew { name: name.to_owned(), what } } else { damaged(what) }
         })?;
         Ok(file.slice(PAYLOAD_POSITION..PAYLOAD_POSITION + bytes))
     }
 
-    async fn heal_chunk(&self, _: &str) -> Result<bool, SnapshotError> {
-        Ok(false)
-    }
-
-    async fn list_chunks(&self) -> Result<Vec<String>, SnapshotError> {
+    async fn list(&self) -> Result<Vec<String>, SnapshotError> {
         let folder = self.shared.folder.join("snapshots");
         let names = self.shared.disk.list(&folder).await;
         let names =
@@ -63,7 +58,7 @@ impl ChunkStore for FileStore {
         Ok(names.iter().filter_map(|file| chunk_name(file)).collect())
     }
 
-    async fn delete_chunk(&self, name: &str) -> Result<(), SnapshotError> {
+    async fn delete(&self, name: &str) -> Result<(), SnapshotError> {
         let path = self.chunk_path(name)?;
         let removed = self.shared.disk.remove(&path).await;
         removed.map_err(|error| io_error(name, format!("cannot remove {}: {error}", path.display())))

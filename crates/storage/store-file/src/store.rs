@@ -12,7 +12,7 @@ use std::{
 
 use klamm_env::{Disk, Gate};
 use klamm_model::{ShardId, Slot};
-use klamm_store::internal::Lifetimes;
+use klamm_store::Lifetimes;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, task::JoinHandle};
 
@@ -164,8 +164,7 @@ impl FileStore {
         }
     }
 
-    /// Lets merges store topics of different lifetimes in separate parts. It is not a stable interface.
-    #[doc(hidden)]
+    /// Lets merges store topics of different lifetimes in separate parts.
     pub fn set_lifetimes(&self, lifetimes: Arc<Lifetimes>) {
         *self.lifetimes.lock() = lifetimes;
     }

@@ -59,7 +59,7 @@ impl Directory {
         file_bytes: u64,
         (broker_identity, is_elsewhere): (&DiskIdentity, &(dyn Fn(u32) -> bool + Sync)),
     ) -> Result<Self, DirectoryError> {
-        let log_error = |error: LogError| match error.is_damage(&store) {
+        let log_error = |error: LogError| match error.is_damage() {
             true => DirectoryError::DamagedLog(error),
             false => DirectoryError::Log(error),
         };

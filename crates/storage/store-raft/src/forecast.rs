@@ -104,7 +104,7 @@ impl Replicas {
         unproven.map(|(broker, _)| *broker).collect()
     }
 
-    /// Plans the placement of these shards without a broker. The cluster must be at format level 4.
+    /// Plans the placement of these shards without a broker.
     ///
     /// # Errors
     /// If the metadata's replicas do not respond.

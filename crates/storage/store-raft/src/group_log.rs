@@ -535,8 +535,8 @@ impl GroupLog {
                 Some((slot, payload)) if slot == indexed.slot => payload,
                 _ => {
                     let read = self.log.read(indexed.slot).await;
-                    read.inspect_err(|_| {
-                        self.index.lock().has_newer_entry |= self.log.is_from_newer_release(indexed.slot)
+                    read.inspect_err(|error| {
+                        self.index.lock().has_newer_entry |= crate::log::is_from_newer_release(error)
                     })?
                 }
             };

@@ -10,6 +10,7 @@ use std::{
 
 use futures_util::future::join_all;
 use klamm_env::Backoff;
+use klamm_model::BrokerId;
 use klamm_peer::phase;
 use tokio::time::sleep;
 
@@ -23,6 +24,7 @@ use crate::{
     node::Node,
     placement::Nodes,
     router::RemoteGroup,
+    rpc::Introduce,
     rpc::Promise,
 };
 
@@ -71,7 +73,6 @@ impl Node {
     /// Handles a peer's introduction, and returns this broker's status.
     pub(crate) async fn handle_introduction(&self, other: Introduction) -> PeerStatus {
         if self.known_cluster().is_some_and(|cluster| cluster.supersedes_cluster_of(other.disk)) {
-            // Omit the cluster: a caller of a release up to 0.1.3 ignores responses from other clusters.
             return PeerStatus {
                 introduction: self.introduction(),
                 cluster: None,
@@ -263,6 +264,12 @@ impl Node {
         let member_count = cluster.nodes.keys().filter(|disk| stays(disk)).count();
         let confirmed = reported.iter().filter(|reported| stays(&reported.introduction.disk)).count() + 1;
         if confirmed * 2 <= member_count {
+            if let Some(broker) = self.find_incompatible_broker(&cluster).await {
+                self.join_state.send_replace(JoinState::Refused(format!(
+                    "broker {broker} runs a release that allows no rolling upgrade to this one; stop all brokers, and then start them \
+                     with this release (docs/operate/upgrading.md)"
+                )));
+            }
             return DISCOVERY_BACKOFF.initial();
         }
         let deadline = *majority_since.get_or_insert(self.env.clock.monotonic()) + REMAINING_PEERS_WAIT;
@@ -273,6 +280,18 @@ impl Node {
         }
         self.join_state.send_replace(JoinState::Member(cluster));
         Duration::ZERO
+    }
+
+    /// Returns a member that runs a release with which this one has no protocol in common.
+    async fn find_incompatible_broker(&self, cluster: &Cluster) -> Option<BrokerId> {
+        let others = cluster.nodes.iter().filter(|(disk, _)| **disk != self.disk);
+        let probes = others.map(|(_, info)| async move {
+            let anonymous = Introduction::default();
+            let call =
+                self.connections.call_address(Introduce, &info.address, &anonymous, DISCOVERY_CALL_TIMEOUT);
+            call.await.is_err_and(|error| error.is_incompatible_release()).then_some(info.broker)
+        });
+        join_all(probes).await.into_iter().flatten().next()
     }
 
     fn refusal_reason(&self, cluster: &Cluster, reported: &[PeerStatus]) -> Option<String> {

@@ -166,7 +166,6 @@ pub use operator::{
 pub use placement::policy::{Occasion, ShardDemand};
 pub use planner::{PlacementPlan, PlannedDisk};
 pub use seed::Seed;
-#[doc(hidden)]
 pub use survivor::DirectoryWrites;
 pub use survivor::{LocalReplica, RaftLogs, RecoveryWrites, Survivor};
 pub use verification_progress::Verification;
@@ -213,8 +212,7 @@ pub struct Settings {
     pub on_fatal: Box<dyn Fn(String) + Send + Sync>,
 }
 
-/// The limits that follow the size of the machine. It is not a stable interface.
-#[doc(hidden)]
+/// The limits that follow the size of the machine.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Scale {
     /// The number of connections to each peer that carry entries. There is at least one.
@@ -223,8 +221,7 @@ pub struct Scale {
     pub catch_up_files_max: usize,
 }
 
-/// A broker's directories for replicas. It is not a stable interface.
-#[doc(hidden)]
+/// A broker's directories for replicas.
 #[derive(Default)]
 pub struct ReplicaLogs {
     /// Each directory, with its store for [`SHARED_LOG_SHARD_ID`].
@@ -261,11 +258,10 @@ pub async fn open(
     open_directories(env, logs, listener, settings, Scale::default()).await
 }
 
-/// Like [`open`], for several directories. It is not a stable interface.
+/// Like [`open`], for several directories.
 ///
 /// # Errors
 /// If the directories do not belong together, or none of them tells what a failed one held.
-#[doc(hidden)]
 #[klamm_env::boxed]
 pub async fn open_directories(
     env: Env,
@@ -319,8 +315,7 @@ impl Replicas {
         cluster.nodes.get(&self.node.disk).map(|info| info.broker)
     }
 
-    /// Returns the replicas' directories that are in use. It is not a stable interface.
-    #[doc(hidden)]
+    /// Returns the replicas' directories that are in use.
     pub fn directories(&self) -> Vec<&Path> {
         self.node.directories.all.iter().map(|directory| directory.folder.as_path()).collect()
     }

@@ -16,7 +16,7 @@ use klamm_machine::Corrupt;
 use klamm_model::{BrokerId, Epoch, Offset, PartitionId, ShardId, Slot, TopicId};
 use klamm_store::Place::{Journal, Segment};
 use klamm_store::{
-    AcquireError, BatchAt, BatchTime, Claim, Entry, EntryHash, EntryKind, Head, Key, Nonce, ReadError,
+    AcquireError, BatchAt, BatchTime, Claim, Entry, EntryHash, EntryKind, Fault, Head, Key, Nonce, ReadError,
     SegmentError, SegmentId, ShardStore, SpacePressure, TrimError, acquire, flatten,
 };
 use parking_lot::Mutex;
@@ -49,14 +49,20 @@ pub(crate) enum LogError {
 }
 
 impl LogError {
-    /// Returns whether the error means that `store` has damaged data, rather than data of a newer release or a failed call.
-    pub(crate) fn is_damage(&self, store: &ShardStore) -> bool {
+    /// Returns whether the log is damaged, rather than written by a newer release or out of reach.
+    pub(crate) fn is_damage(&self) -> bool {
         match self {
-            Self::Read(error) | Self::Acquire(AcquireError::Read(error)) => error.is_damage(&*store.journal),
-            Self::Segment(error) => error.is_damage(&*store.segments),
-            Self::Acquire(_) | Self::Trim(_) | Self::Record(_) | Self::Io(_) => false,
+            Self::Acquire(error) => error.fault() == Fault::Damaged,
+            Self::Read(error) => error.fault() == Fault::Damaged,
+            Self::Segment(error) => error.fault() == Fault::Damaged,
+            Self::Trim(_) | Self::Record(_) | Self::Io(_) => false,
         }
     }
+}
+
+/// Returns whether a read of the log failed because a newer release wrote the entry.
+pub(crate) fn is_from_newer_release(error: &io::Error) -> bool {
+    matches!(error.get_ref().and_then(|cause| cause.downcast_ref()), Some(ReadError::TooNew { .. }))
 }
 
 /// A callback that is called when an entry is durable, or with the error if it never will be.
@@ -199,11 +205,6 @@ impl SharedLog {
     /// Returns the first slot of the log.
     pub(crate) fn start(&self) -> Slot {
         self.end.lock().files.first_key_value().map_or(Slot(0), |(slot, _)| *slot)
-    }
-
-    /// Returns whether a slot can't be read because a newer release wrote it.
-    pub(crate) fn is_from_newer_release(&self, slot: Slot) -> bool {
-        self.store.journal.is_newer(slot)
     }
 
     /// Reads the payload of the entry at `slot`.

@@ -9,7 +9,7 @@ use std::{
 };
 
 use futures_util::{Stream, StreamExt as _};
-use klamm_model::{FormatLevel, Slot};
+use klamm_model::Slot;
 use openraft::{
     EntryPayload, OptionalSend, RaftSnapshotBuilder,
     storage::{EntryResponder, RaftStateMachine},
@@ -64,8 +64,6 @@ pub(crate) struct RelocationPlan {
     pub(crate) value_files: BTreeSet<u64>,
     /// The interval at which all log files are retired, which erases the bytes of deleted values. Zero disables erasure.
     pub(crate) erase_interval: Duration,
-    /// The format level of the data directory, which determines whether relocation may use piece tables.
-    pub(crate) format_level: FormatLevel,
 }
 
 /// A group's state machine.

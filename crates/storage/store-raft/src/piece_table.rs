@@ -11,7 +11,6 @@ use std::{
 
 use bytes::Bytes;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_model::{FormatLevel, record_format_level_use};
 use klamm_store::entry::crc32c;
 use parking_lot::Mutex;
 
@@ -50,7 +49,6 @@ pub(crate) fn needs_piece_table(stored: &StoredValue) -> bool {
 }
 
 fn encode(pieces: &[Piece]) -> Vec<u8> {
-    record_format_level_use(FormatLevel::PIECE_TABLES);
     let mut table = Vec::new();
     for page in pieces.chunks(PAGE_PIECES) {
         assert!((table.len() as u64).is_multiple_of(PAGE_BYTES), "the pages before are full");

@@ -5,7 +5,7 @@
 use std::{ops::Range, sync::Arc};
 
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_model::{FormatLevel, Slot, record_format_level_use};
+use klamm_model::Slot;
 
 /// The size of an encoded piece. A piece that points into a piece table is followed by its page number.
 pub(crate) const ENCODED_PIECE_BYTES: usize = 25;
@@ -13,7 +13,7 @@ pub(crate) const ENCODED_PIECE_BYTES: usize = 25;
 const LOG_PIECE_TAG: u8 = 0;
 const VALUE_FILE_PIECE_TAG: u8 = 1;
 const KEPT_FILE_PIECE_TAG: u8 = 2;
-/// The tag of a piece that points into a piece table. This tag and the following ones need [`FormatLevel::PIECE_TABLES`].
+/// The tag of a piece that points into a piece table.
 const TABLE_PIECE_TAG: u8 = 3;
 const INDIRECT_VALUE_FILE_PIECE_TAG: u8 = 4;
 const INDIRECT_KEPT_FILE_PIECE_TAG: u8 = 5;
@@ -147,7 +147,6 @@ impl StoredValue {
             out.u64(offset);
             out.u64(piece.bytes);
             if let Location::Table { page, .. } = piece.location {
-                record_format_level_use(FormatLevel::PIECE_TABLES);
                 out.u32(page);
             }
         }

@@ -1,6 +1,6 @@
 //! Replica placement: the disks of a cluster, and which of them hold each group's replicas. Pure.
 //!
-//! From format level 4 on, a stored `table` names the disks. `policy` revises it, with the search in `layout`. The hash in this file
+//! A stored `table` names the disks. `policy` revises it, with the search in `layout`. The hash in this file
 //! places the metadata's voters, single replicas, and all groups of a cluster at an earlier level.
 
 mod layout;

@@ -171,7 +171,7 @@ impl Replicas {
         })
     }
 
-    /// Plans the placement of these shards, and stores it unless this is a preview. The cluster must be at format level 4.
+    /// Plans the placement of these shards, and stores it unless this is a preview.
     ///
     /// # Errors
     /// If the metadata's replicas do not respond.

@@ -120,7 +120,7 @@ impl Node {
         let (whole, partial) = (&(self.disk, pressure), &(self.disk, unaffected, pressure));
         let (connections, peers) =
             (&self.connections, cluster.nodes.iter().filter(|(disk, _)| **disk != self.disk));
-        // Errors are ignored: a lost report is repeated or expires, and an earlier release refuses this call.
+        // Errors are ignored: a lost report is repeated or expires.
         join_all(peers.map(|(disk, info)| async move {
             match partial.1.is_empty() {
                 true => connections.call(ReportPressure, *disk, info, whole, REPORT_LIFETIME).await,

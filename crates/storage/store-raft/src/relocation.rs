@@ -7,11 +7,9 @@
 
 use std::io;
 
-use klamm_model::FormatLevel;
 use klamm_store::{Value, flatten, value_bytes};
 
 use crate::{
-    Replicas,
     command::ValueName,
     machine::{GroupStateMachine, RelocationPlan},
     piece_table::{needs_piece_table, write_piece_table},
@@ -21,28 +19,13 @@ use crate::{
 
 /// The approximate number of bytes that are moved at a time.
 const MOVE_BATCH_BYTES: usize = 4 << 20;
-/// Without piece tables, a value whose pieces are smaller than this on average is rewritten completely.
-const MEAN_KEPT_PIECE_BYTES_MIN: u64 = 16 << 10;
 /// A blob is small if this many of its size fit into one log file. A small blob is moved completely, or it would end up in many tiny files.
 const SMALL_BLOBS_PER_FILE: u64 = 8;
 
-impl Replicas {
-    /// Allows the replicas to write the formats of this level. Call it once the data directory has that level.
-    pub fn set_format_level(&self, level: FormatLevel) {
-        for directory in &self.node.directories.all {
-            directory.storage.relocation.lock().format_level = level;
-        }
-    }
-}
-
 impl RelocationPlan {
-    fn allows_piece_tables(&self) -> bool {
-        self.format_level >= FormatLevel::PIECE_TABLES
-    }
-
     fn must_relocate(&self, stored: &StoredValue) -> bool {
         // A segment may need a table right away, if it was composed from journal entries that are already in kept files.
-        (self.allows_piece_tables() && needs_piece_table(stored))
+        needs_piece_table(stored)
             || stored.referenced_pieces().any(|piece| match piece.location {
                 Location::Log { slot, .. } => slot < self.horizon,
                 Location::Kept { file, .. } => self.files.contains(&file),
@@ -73,10 +56,10 @@ impl RelocationPlan {
 impl GroupStateMachine {
     /// Moves a snapshot's values out of the files that are being retired, and creates piece tables for the values that should have one.
     pub(crate) async fn move_values(&self, state: &mut State) -> io::Result<()> {
-        let (old, has_tables): (Vec<(ValueName, StoredValue)>, bool) = {
+        let old: Vec<(ValueName, StoredValue)> = {
             let plan = self.storage.relocation.lock();
             let old = state.values.iter().filter(|(_, stored)| plan.must_relocate(stored));
-            (old.map(|(name, stored)| (name.clone(), stored.clone())).collect(), plan.allows_piece_tables())
+            old.map(|(name, stored)| (name.clone(), stored.clone())).collect()
         };
         let (mut gathered, mut bytes, mut unreadable) = (Vec::new(), 0, None::<io::Error>);
         for (name, stored) in old {
@@ -90,13 +73,9 @@ impl GroupStateMachine {
             };
             let mut kept = self.storage.relocation.lock().retained_pieces(&pieces);
             let is_blob = matches!(name, ValueName::Blob(_));
-            let moves_whole = if has_tables {
-                // Moving all of a large blob would make its other files sparse, which would move their blobs too, and so on.
-                let is_small = stored.bytes() <= self.storage.log.file_bytes() / SMALL_BLOBS_PER_FILE;
-                kept.contains(&None) && (is_small || !is_blob)
-            } else {
-                kept.contains(&None) || stored.bytes() < MEAN_KEPT_PIECE_BYTES_MIN * pieces.len() as u64
-            };
+            // Moving all of a large blob would make its other files sparse, which would move their blobs too, and so on.
+            let is_small = stored.bytes() <= self.storage.log.file_bytes() / SMALL_BLOBS_PER_FILE;
+            let moves_whole = kept.contains(&None) && (is_small || !is_blob);
             if moves_whole && !is_blob {
                 let value = self.storage.read(&stored).await?;
                 if bytes + value_bytes(&value) > MOVE_BATCH_BYTES {
@@ -111,7 +90,7 @@ impl GroupStateMachine {
                 kept.fill(None);
             }
             let mut relocated = self.copy_unretained_pieces(&pieces, &kept).await?;
-            if has_tables && needs_piece_table(&relocated) {
+            if needs_piece_table(&relocated) {
                 relocated = write_piece_table(&self.storage.files, &relocated).await?;
             }
             self.record_move(state, name, &stored, relocated);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 use klamm_model::{Bug, ShardId, planted};
-use klamm_peer::{PeerError, Repeated};
+use klamm_peer::Repeated;
 use openraft::{async_runtime::WatchReceiver as _, type_config::TypeConfigExt as _};
 
 use crate::{
@@ -38,16 +38,10 @@ impl Node {
         let requests = peers.iter().map(|peer| async move {
             let address = &peer.introduction.info.address;
             if peer.cluster.is_some() && !planted(Bug::TrustRolledBackDisk) {
-                match self
-                    .connections
-                    .call_address(LogEnds, address, &self.disk, DISCOVERY_CALL_TIMEOUT)
-                    .await
-                {
-                    Ok(Repeated(ends)) => ends.iter().for_each(|end| self.raise_election_floor(end)),
-                    // The peer runs an earlier release.
-                    Err(PeerError::Refused(_)) => {}
-                    Err(_) => return None,
-                }
+                let call =
+                    self.connections.call_address(LogEnds, address, &self.disk, DISCOVERY_CALL_TIMEOUT);
+                let Repeated(ends) = call.await.ok()?;
+                ends.iter().for_each(|end| self.raise_election_floor(end));
             }
             Some(peer.introduction.disk)
         });

@@ -43,11 +43,11 @@ klamm_peer::calls! {
         ReportPressure = 6: (u64, Option<SpacePressure>) => (),
         /// Verifies the next values of the groups that the callee shares with a disk. An earlier release refuses it.
         Verify = 7: u64 => Verification,
-        /// Reports the ends of the callee's logs to the given disk, which has restarted. Releases up to 0.1.3 refuse it.
+        /// Reports the ends of the callee's logs to the given disk, which has restarted.
         LogEnds = 8: u64 => Repeated<LogEnd>,
-        /// Returns the free space and the replicas of the given disk, once its pending write is complete. It needs format level 4.
+        /// Returns the free space and the replicas of the given disk, once its pending write is complete.
         DescribeDisk = 9: u64 => DiskContents,
-        /// Like `ReportPressure`, with the groups whose data directories have ample space. Several directories need format level 4.
+        /// Like `ReportPressure`, with the groups whose data directories have ample space.
         ReportPartialPressure = 10: (u64, BTreeSet<u32>, Option<SpacePressure>) => (),
         /// Returns whether the given disk completes a write now. Releases up to 0.1.4 refuse it, and the next call.
         ProbeDisk = 11: u64 => bool,

@@ -55,12 +55,10 @@ pub struct RaftLogs {
 }
 
 impl RaftLogs {
-    /// Returns empty logs for each of a broker's directories for replicas, or None for one that was never used. It is not a stable
-    /// interface.
+    /// Returns empty logs for each of a broker's directories for replicas, or None for one that was never used.
     ///
     /// # Errors
     /// If a table of the directories can't be read, or the broker has more directories than these.
-    #[doc(hidden)]
     pub async fn of_directories(env: &Env, folders: &[PathBuf]) -> io::Result<Vec<Option<Self>>> {
         let mut files = Vec::new();
         for folder in folders {
@@ -113,8 +111,7 @@ struct SurvivingDirectory {
     table: Option<TableFile>,
 }
 
-/// The data to write to one of several directories. It is not a stable interface.
-#[doc(hidden)]
+/// The data to write to one of several directories.
 pub struct DirectoryWrites {
     /// The payloads of the entries to append to the shared log.
     pub records: Vec<Value>,
@@ -147,11 +144,10 @@ impl Survivor {
         Self::read_directories(env, vec![(folder.to_owned(), logs, log)]).await
     }
 
-    /// Like [`Self::read`], for all directories of a broker. It is not a stable interface.
+    /// Like [`Self::read`], for all directories of a broker.
     ///
     /// # Errors
     /// As [`Self::read`], or if the directories belong to different brokers.
-    #[doc(hidden)]
     pub async fn read_directories(
         env: &Env,
         all: Vec<(PathBuf, RaftLogs, Arc<dyn OfflineLogReader>)>,
@@ -271,8 +267,7 @@ impl Survivor {
         RecoveryWrites { records, identity: files.pop().expect("there is an identity").1 }
     }
 
-    /// Like [`Self::force_single_member`], with a first slot and a result for each directory. It is not a stable interface.
-    #[doc(hidden)]
+    /// Like [`Self::force_single_member`], with a first slot and a result for each directory.
     pub fn force_directories(
         mut self,
         env: &Env,

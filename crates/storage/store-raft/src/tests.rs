@@ -8,9 +8,7 @@ use async_trait::async_trait;
 use futures_util::TryStreamExt as _;
 use klamm_env::Env;
 use klamm_model::Slot;
-use klamm_store::{
-    AppendError, Head, Journal, ReadError, ShardStore, Tail, TrimError, Written, internal::Adapter,
-};
+use klamm_store::{AppendError, Head, Journal, ReadError, ShardStore, Tail, TrimError, Written};
 use klamm_store_file::{FileStore, OpenedStore, Options};
 use klamm_testing::TempDir;
 use openraft::{
@@ -44,10 +42,10 @@ async fn log(folder: &Path) -> OpenedStore {
 
 struct Builder;
 
-impl StoreBuilder<Types, GroupLog, GroupStateMachine, (TempDir, Arc<Adapter<FileStore>>)> for Builder {
+impl StoreBuilder<Types, GroupLog, GroupStateMachine, (TempDir, Arc<FileStore>)> for Builder {
     async fn build(
         &self,
-    ) -> Result<((TempDir, Arc<Adapter<FileStore>>), GroupLog, GroupStateMachine), StorageError<Types>> {
+    ) -> Result<((TempDir, Arc<FileStore>), GroupLog, GroupStateMachine), StorageError<Types>> {
         let folder = TempDir::fast();
         let opened = log(folder.path()).await;
         let claim = claim(SHARED_LOG_SHARD_ID, 1, [1; 16], 0);
@@ -78,7 +76,7 @@ async fn group(
     folder: &Path,
     start: u8,
     wrap: impl FnOnce(Arc<dyn Journal>) -> Arc<dyn Journal>,
-) -> (Arc<Adapter<FileStore>>, GroupLog) {
+) -> (Arc<FileStore>, GroupLog) {
     let (OpenedStore { store, files, .. }, index) =
         (log(folder).await, Arc::new(Mutex::new(GroupIndex::default())));
     let store = ShardStore { journal: wrap(Arc::clone(&store.journal)), ..store };
@@ -140,14 +138,13 @@ async fn entries_are_applied_without_their_values() {
 }
 
 /// The advice to replace the disk is given only for errors that count as damage.
-#[tokio::test]
-async fn damage_is_recognized_by_the_type_of_the_error() {
-    let folder = TempDir::fast();
-    let opened = log(folder.path()).await;
+#[test]
+fn damage_is_recognized_by_the_type_of_the_error() {
     let damaged = ReadError::Damaged { slot: Slot(1), what: "a bad checksum".to_owned() };
-    assert!(LogError::Acquire(damaged.clone().into()).is_damage(&opened.store));
-    assert!(LogError::Read(damaged).is_damage(&opened.store));
-    assert!(!LogError::Read(ReadError::Io("the cable is damaged".to_owned())).is_damage(&opened.store));
+    assert!(LogError::Acquire(damaged.clone().into()).is_damage());
+    assert!(LogError::Read(damaged).is_damage());
+    assert!(!LogError::Read(ReadError::TooNew { slot: Slot(1), what: String::new() }).is_damage());
+    assert!(!LogError::Read(ReadError::Io("the cable is damaged".to_owned())).is_damage());
 }
 
 #[tokio::test]

@@ -1,7 +1,6 @@
 //! Shard takeover (rules 5, 8 and 9 of `docs/adr/0002`). Safety comes from the put-if-absent on the journal's next slot, never from a
 //! lease.
 
-use futures_util::FutureExt as _;
 use klamm_model::{BrokerId, Epoch, ShardId, Slot};
 
 use crate::{
@@ -62,23 +61,23 @@ pub enum AcquireError {
     Overtaken,
 }
 
+impl AcquireError {
+    /// Classifies the error.
+    pub fn fault(&self) -> crate::Fault {
+        match self {
+            Self::Read(error) => error.fault(),
+            Self::Append(_) | Self::Overtaken => crate::Fault::Unavailable,
+        }
+    }
+}
+
 /// Takes the shard over. After success, no later entry of an earlier owner can become part of the chain.
 pub async fn acquire(journal: &dyn Journal, claim: Claim) -> Result<Ownership, AcquireError> {
-    acquire_when(journal, claim, || std::future::ready(())).await
+    acquire_checked(journal, claim, |_| std::future::ready(Ok(()))).await
 }
 
-/// Like [`acquire`], but awaits `permitted` after each read of the journal's tail, before it writes the Takeover at that tail. So a
-/// candidate never fences an owner that took the shard over after the permission was given.
-pub async fn acquire_when<F: Future<Output = ()>>(
-    journal: &dyn Journal,
-    claim: Claim,
-    permitted: impl Fn() -> F,
-) -> Result<Ownership, AcquireError> {
-    acquire_checked(journal, claim, move |_| permitted().map(Ok)).await
-}
-
-/// Like [`acquire_when`], but `check` sees each tail, and can refuse it before anything is written. Not a stable interface.
-#[doc(hidden)]
+/// Like [`acquire`], but awaits `check` after each read of the journal's tail, before it writes the Takeover there. So a candidate never
+/// fences an owner that took the shard over after the check.
 pub async fn acquire_checked<E: From<AcquireError>, F: Future<Output = Result<(), E>>>(
     journal: &dyn Journal,
     claim: Claim,

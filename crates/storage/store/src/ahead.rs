@@ -20,7 +20,7 @@ use crate::{Driver, DriverError, Key, Name, Small, Value, value_bytes};
 const READ_AHEAD_BYTES_MAX: usize = 4 << 20;
 
 /// A queue of reads in flight, in the order in which the caller is expected to request their values.
-pub(crate) struct ReadAhead<'a, D> {
+pub(crate) struct ReadAhead<'a, D: ?Sized> {
     driver: &'a D,
     keys: VecDeque<Key>,
     gets: FuturesOrdered<BoxFuture<'a, Result<Small, DriverError>>>,
@@ -28,7 +28,7 @@ pub(crate) struct ReadAhead<'a, D> {
     window: usize,
 }
 
-impl<'a, D: Driver> ReadAhead<'a, D> {
+impl<'a, D: Driver + ?Sized> ReadAhead<'a, D> {
     pub(crate) fn new(driver: &'a D) -> Self {
         Self { driver, keys: VecDeque::new(), gets: FuturesOrdered::new(), window: 1 }
     }

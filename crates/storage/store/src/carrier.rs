@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use crate::{
     AppendError, Driver, DriverError, Entry, EntryHash, EntryKind, Head, Header, Journal, Key, Listing, Name,
-    NewerSet, PutError, ReadError, Tail, TrimError, Value, WriteGate, Written,
+    PutError, ReadError, Tail, TrimError, Value, WriteGate, Written,
     ahead::ReadAhead,
     chain::Chain,
     entry::{self, EntryError},
@@ -32,11 +32,10 @@ const EPOCH_END: Epoch = Epoch(i32::MAX as u32);
 const SLOT_END: Slot = Slot(u64::MAX);
 
 /// The journal of one shard, implemented over a driver.
-pub struct Carrier<D> {
+pub struct Carrier<D: ?Sized> {
     driver: Arc<D>,
     shard: ShardId,
     chain: Mutex<Chain>,
-    newer: NewerSet<Slot>,
 }
 
 /// The state of the key at which a scan of the chain stopped.
@@ -58,19 +57,22 @@ enum BadEntryReason {
     WrongHash,
 }
 
-impl<D: Driver> Carrier<D> {
+impl BadEntryReason {
+    fn at(&self, slot: Slot) -> ReadError {
+        match self {
+            Self::Undecodable(error) if error.is_newer() => {
+                ReadError::TooNew { slot, what: self.to_string() }
+            }
+            _ => ReadError::Damaged { slot, what: self.to_string() },
+        }
+    }
+}
+
+impl<D: Driver + ?Sized> Carrier<D> {
     /// Creates a journal over `driver`, which must hold only this shard.
     pub fn new(driver: Arc<D>, shard: ShardId) -> Self {
         let chain = Mutex::new(Chain::from(Key { epoch: Epoch(0), slot: Slot(0) }));
-        Self { driver, shard, chain, newer: NewerSet::default() }
-    }
-
-    /// Converts a bad entry to the released error, and records its cause for [`Journal::is_newer`].
-    fn bad_entry_error(&self, slot: Slot, bad: &BadEntryReason) -> ReadError {
-        if matches!(bad, BadEntryReason::Undecodable(error) if error.is_newer()) {
-            self.newer.insert(slot);
-        }
-        ReadError::Damaged { slot, what: bad.to_string() }
+        Self { driver, shard, chain }
     }
 
     async fn get_entry(&self, key: Key) -> Result<Option<Result<Entry, BadEntryReason>>, ReadError> {
@@ -171,7 +173,7 @@ impl<D: Driver> Carrier<D> {
                         });
                     }
                     None => break,
-                    Some(Err(bad)) => return Err(self.bad_entry_error(key.slot, &bad)),
+                    Some(Err(bad)) => return Err(bad.at(key.slot)),
                     Some(Ok(entry)) => entry,
                 };
             if hash.is_some_and(|hash| hash != entry.header.previous) {
@@ -288,13 +290,13 @@ impl<D: Driver> Carrier<D> {
         let Some(value) = self.driver.get(Name::Head(slot)).await.map_err(io_error)? else { return Ok(None) };
         let value = flatten(value);
         Head::decode(&value).map(Some).ok_or_else(|| {
-            let what = if Head::is_newer(&value) {
-                self.newer.insert(slot);
-                format!("{NEWER_RELEASE_PHRASE}: the head marker has an unknown version; use a newer release")
-            } else {
-                "the head marker is damaged".to_owned()
-            };
-            ReadError::Damaged { slot, what }
+            if Head::is_newer(&value) {
+                let what = format!(
+                    "{NEWER_RELEASE_PHRASE}: the head marker has an unknown version; use a newer release"
+                );
+                return ReadError::TooNew { slot, what };
+            }
+            ReadError::Damaged { slot, what: "the head marker is damaged".to_owned() }
         })
     }
 
@@ -339,7 +341,7 @@ fn io_error(error: DriverError) -> ReadError {
 }
 
 #[async_trait]
-impl<D: Driver> Journal for Carrier<D> {
+impl<D: Driver + ?Sized> Journal for Carrier<D> {
     async fn append(&self, entry: Entry, written: Written) -> Result<(), AppendError> {
         let (slot, bytes) =
             (entry.header.key.slot, entry::HEADER_BYTES + entry.header.payload_bytes as usize);
@@ -399,7 +401,7 @@ impl<D: Driver> Journal for Carrier<D> {
                 continue;
             }
             if let ChainEnd::Bad(bad) = end {
-                return Err(self.bad_entry_error(next.slot, &bad));
+                return Err(bad.at(next.slot));
             }
             if !is_valid {
                 let what = "the entry that the head marker names is gone".to_owned();
@@ -442,10 +444,6 @@ impl<D: Driver> Journal for Carrier<D> {
 
     fn gate(&self) -> Option<Arc<dyn WriteGate>> {
         self.driver.gate()
-    }
-
-    fn is_newer(&self, slot: Slot) -> bool {
-        self.newer.contains(&slot)
     }
 
     async fn trim(&self, head: Head) -> Result<(), TrimError> {

@@ -146,7 +146,6 @@ pub enum Small {
 }
 
 /// Returns the result of `get_small` for a value that was read in full.
-#[doc(hidden)]
 pub fn small(value: Option<Value>, bytes_max: usize) -> Small {
     match value {
         Some(value) if value_bytes(&value) > bytes_max => Small::Larger,
@@ -155,7 +154,6 @@ pub fn small(value: Option<Value>, bytes_max: usize) -> Small {
 }
 
 /// Returns a byte range of an entry that was read in full, truncated at its end.
-#[doc(hidden)]
 pub fn entry_range(entry: Value, range: Range<u64>) -> Bytes {
     let entry = flatten(entry);
     let [start, end] = [range.start, range.end].map(|at| at.min(entry.len() as u64) as usize);
@@ -164,8 +162,8 @@ pub fn entry_range(entry: Value, range: Range<u64>) -> Bytes {
 
 /// A key-value store for one shard's journal entries and head markers.
 ///
-/// This trait is closed: it gains no more methods. Its defaults suit a driver that calls a store directly. A driver that wraps another one
-/// must forward all methods.
+/// The defaults suit a driver that calls a store directly. One that wraps another driver must forward every method, which
+/// `#[deny(clippy::missing_trait_methods)]` enforces.
 #[async_trait]
 pub trait Driver: Send + Sync + 'static {
     /// Puts a value if the name is absent. The value is durable when this returns `Ok`. Any number of puts may be in flight. A store that
@@ -236,60 +234,6 @@ pub trait Driver: Send + Sync + 'static {
     /// Waits out the backoff before the retry of a put that has failed the given number of times. The cause of a lost response usually
     /// needs time to clear.
     async fn rest(&self, _failures: u32) {}
-}
-
-#[async_trait]
-impl<D: Driver + ?Sized> Driver for Arc<D> {
-    fn gate(&self) -> Option<Arc<dyn WriteGate>> {
-        (**self).gate()
-    }
-
-    fn forget_below(&self, slot: Slot) {
-        (**self).forget_below(slot);
-    }
-
-    fn can_retain(&self, key: Key) -> bool {
-        (**self).can_retain(key)
-    }
-
-    async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, DriverError> {
-        (**self).get_entry_range(key, range).await
-    }
-
-    fn pressure(&self) -> Option<crate::SpacePressure> {
-        (**self).pressure()
-    }
-
-    async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
-        (**self).put(name, value, written).await
-    }
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
-        (**self).get(name).await
-    }
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
-        (**self).list(listing).await
-    }
-    async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
-        (**self).list_for_trim(listing).await
-    }
-    async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
-        (**self).delete(names).await
-    }
-    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
-        (**self).confirm(name, prefix).await
-    }
-    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
-        (**self).get_small(name, bytes_max).await
-    }
-    fn gets_ahead(&self) -> usize {
-        (**self).gets_ahead()
-    }
-    fn append_max(&self, bytes: usize) -> Option<Duration> {
-        (**self).append_max(bytes)
-    }
-    async fn rest(&self, failures: u32) {
-        (**self).rest(failures).await;
-    }
 }
 
 #[test]

@@ -83,3 +83,19 @@ pub trait Staging: Send + Sync + 'static {
     /// Reads staged bytes. Returns None if they have been deleted.
     fn read<'a>(&'a self, location: &'a StagedLocation) -> BoxFuture<'a, Result<Option<Bytes>, BlobError>>;
 }
+
+/// The totals of a broker's requests that hold their clients back (`docs/adr/0096`).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct HeldCounts {
+    /// The requests that have begun to wait.
+    pub started: u64,
+    /// The requests that no longer wait.
+    pub ended: u64,
+}
+
+impl HeldCounts {
+    /// Returns true while a request waits.
+    pub fn is_any_held(self) -> bool {
+        self.started > self.ended
+    }
+}

@@ -19,18 +19,13 @@ const EXTENT_ENTRY_BYTES: usize = PartitionId::BYTES + 52;
 
 /// The reason why bytes can't be decoded as an index.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct IndexError(pub &'static str);
-
-/// The error for an index of an unknown version. The last byte of a magic number identifies the version.
-const UNKNOWN_VERSION_ERROR: IndexError =
-    IndexError("written by a newer Klamm: the index has an unknown version; use a newer release");
-
-impl IndexError {
-    /// True if a later release wrote the index. The released type has no variants, so one value is reserved for this cause.
-    pub fn is_newer(&self) -> bool {
-        *self == UNKNOWN_VERSION_ERROR
-    }
+pub enum IndexError {
+    /// The index has an unknown version, which is the last byte of a magic number.
+    #[error("{}: the index has an unknown version; use a newer release", klamm_model::NEWER_RELEASE_PHRASE)]
+    TooNew,
+    /// The bytes are corrupt.
+    #[error("{0}")]
+    Damaged(&'static str),
 }
 
 /// Returns the size of an extent's index block.
@@ -70,36 +65,36 @@ pub fn encode_blocks(at: u64, batches: &[(PartitionId, BatchAt)]) -> (Vec<u8>, V
 /// Checks that an index block is intact and belongs to `extent`, and that all its batches end at or before `directory_at`.
 pub fn check_block(extent: &Extent, block: &[u8], directory_at: u64) -> Result<(), IndexError> {
     if block.len() as u64 != block_bytes(extent) {
-        return Err(IndexError("it is cut short"));
+        return Err(IndexError::Damaged("it is cut short"));
     }
     let (body, crc) = block.split_at(block.len() - 4);
     if crc != crc32c([body]).to_be_bytes() {
-        return Err(IndexError("its checksum does not match its bytes"));
+        return Err(IndexError::Damaged("its checksum does not match its bytes"));
     }
     let mut body = body;
     let magic = body.get_u32();
     if magic != BLOCK_MAGIC && magic >> 8 == BLOCK_MAGIC >> 8 {
-        return Err(UNKNOWN_VERSION_ERROR);
+        return Err(IndexError::TooNew);
     }
     let (partition, count) = body.split_at(PartitionId::BYTES);
     if magic != BLOCK_MAGIC
         || partition != extent.partition.to_bytes()
         || count[..4] != extent.batches.to_be_bytes()
     {
-        return Err(IndexError("it is another partition's"));
+        return Err(IndexError::Damaged("it is another partition's"));
     }
     let mut previous_last_offset = None;
     for batch in count[4..].as_chunks::<BATCH_ENTRY_BYTES>().0 {
         let mut batch = batch.as_slice();
         let (base_offset, last_offset) = (batch.get_i64(), batch.get_i64());
         if previous_last_offset >= Some(base_offset) || base_offset > last_offset || last_offset == i64::MAX {
-            return Err(IndexError("its batches are not in order"));
+            return Err(IndexError::Damaged("its batches are not in order"));
         }
         previous_last_offset = Some(last_offset);
         batch.advance(8); // the time
         let end = batch.get_u64().checked_add(u64::from(batch.get_u32()));
         if end.is_none_or(|end| end > directory_at) {
-            return Err(IndexError("it refers to a position outside its file"));
+            return Err(IndexError::Damaged("it refers to a position outside its file"));
         }
     }
     Ok(())
@@ -137,8 +132,7 @@ pub fn base_offsets(blocks: &Bytes) -> Option<Vec<(u64, Offset)>> {
     Some(placed.collect())
 }
 
-/// Returns all batches of these index blocks, or `None` if the blocks are damaged. Not a stable interface.
-#[doc(hidden)]
+/// Returns all batches of these index blocks, or `None` if the blocks are damaged.
 pub fn decode_blocks(id: SegmentId, blocks: &Bytes) -> Option<Vec<(PartitionId, BatchAt)>> {
     let mut all = Vec::new();
     for block in split_blocks(blocks)? {
@@ -197,10 +191,10 @@ fn append_checksum(out: &mut Vec<u8>) {
 /// Decodes a directory that is stored at `directory_at`, after all batches and blocks.
 pub fn decode_directory(bytes: &[u8], directory_at: u64) -> Result<Vec<Extent>, IndexError> {
     let Some(body) = bytes.len().checked_sub(4).filter(|body| *body >= 8) else {
-        return Err(IndexError("it is cut short"));
+        return Err(IndexError::Damaged("it is cut short"));
     };
     if bytes[body..] != crc32c([&bytes[..body]]).to_be_bytes() {
-        return Err(IndexError("its checksum does not match its bytes"));
+        return Err(IndexError::Damaged("its checksum does not match its bytes"));
     }
     let mut body = &bytes[..body];
     let (magic, count) = (body.get_u32(), body.get_u32() as usize);
@@ -208,10 +202,10 @@ pub fn decode_directory(bytes: &[u8], directory_at: u64) -> Result<Vec<Extent>, 
     let extent_bytes = if has_ages { EXTENT_ENTRY_BYTES } else { EXTENT_ENTRY_BYTES - 8 };
     let is_known = has_ages || magic == DIRECTORY_V1_MAGIC;
     if !is_known && magic >> 8 == DIRECTORY_MAGIC >> 8 {
-        return Err(UNKNOWN_VERSION_ERROR);
+        return Err(IndexError::TooNew);
     }
     if !is_known || body.len() != count * extent_bytes {
-        return Err(IndexError("it is not a directory"));
+        return Err(IndexError::Damaged("it is not a directory"));
     }
     let mut extents = Vec::with_capacity(count);
     for _ in 0..count {
@@ -237,17 +231,17 @@ pub fn decode_directory(bytes: &[u8], directory_at: u64) -> Result<Vec<Extent>, 
 /// Validates decoded extents. Offset arithmetic and buffer allocations elsewhere rely on these checks.
 fn check_extents(extents: &[Extent], directory_at: u64) -> Result<(), IndexError> {
     if !extents.is_sorted_by(|one, other| one.partition < other.partition) {
-        return Err(IndexError("its partitions are not in order"));
+        return Err(IndexError::Damaged("its partitions are not in order"));
     }
     let mut bytes = 0_u64;
     for extent in extents {
         if extent.batches == 0 || extent.base_offset > extent.last_offset || extent.last_offset == i64::MAX {
-            return Err(IndexError("it has an invalid offset range or batch count"));
+            return Err(IndexError::Damaged("it has an invalid offset range or batch count"));
         }
         bytes = bytes.saturating_add(extent.bytes);
         let block_end = extent.index_at.checked_add(block_bytes(extent));
         if bytes > directory_at || block_end.is_none_or(|end| end > directory_at) {
-            return Err(IndexError("it refers to more bytes than its file has"));
+            return Err(IndexError::Damaged("it refers to more bytes than its file has"));
         }
     }
     Ok(())
@@ -286,7 +280,7 @@ mod tests {
         }
         assert_eq!(decoded, batches.map(|(_, batch)| batch));
 
-        let refused = |what| Err(IndexError(what));
+        let refused = |what| Err(IndexError::Damaged(what));
         let out_of_range = refused("it refers to a position outside its file");
         for (batch, directory_at, expected) in [
             (batch(1, 0, 500), 599, Ok(())),
@@ -333,15 +327,13 @@ mod tests {
             bytes
         };
         let (block, extents) = encode_blocks(1000, &[batch(1, 0, 500)]);
-        assert_eq!(check_block(&extents[0], &next_version(block), 1000), Err(UNKNOWN_VERSION_ERROR));
+        assert_eq!(check_block(&extents[0], &next_version(block), 1000), Err(IndexError::TooNew));
         assert_eq!(
             decode_directory(&next_version(encode_directory(&extents)), 2000),
-            Err(UNKNOWN_VERSION_ERROR)
+            Err(IndexError::TooNew)
         );
-        assert!(UNKNOWN_VERSION_ERROR.is_newer() && !IndexError("it is cut short").is_newer());
         let id = SegmentId::sealed(Slot(7));
-        let message =
-            crate::SegmentError::Damaged { id, what: UNKNOWN_VERSION_ERROR.to_string() }.to_string();
+        let message = crate::SegmentError::of_index(id, "its index", &IndexError::TooNew).to_string();
         assert!(
             message.contains(klamm_model::NEWER_RELEASE_PHRASE) && !message.contains("damaged"),
             "{message}"
@@ -371,7 +363,7 @@ mod tests {
             (too_much, |extent| extent.index_at = u64::MAX),
             ("its partitions are not in order", |extent| extent.partition.topic = TopicId([1; 16])),
         ] {
-            assert_eq!(decoded(&change), Err(IndexError(what)));
+            assert_eq!(decoded(&change), Err(IndexError::Damaged(what)));
         }
     }
 }

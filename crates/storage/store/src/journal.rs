@@ -6,7 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use klamm_model::Slot;
 
-use crate::{Entry, EntryHash, Head, Key, WriteGate, Written, newer::damage_phrase};
+use crate::{Entry, EntryHash, Fault, Head, Key, WriteGate, Written};
 
 /// The end of the chain, as found by a valid scan (rule 7 of `docs/adr/0002`).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,9 +44,16 @@ pub enum ReadError {
         /// The journal's first slot.
         head: Slot,
     },
-    /// An entry breaks the hash chain, an acknowledged entry is missing, or a later release wrote the data ([`Journal::is_newer`]). The
-    /// shard halts.
-    #[error("the journal {} at slot {slot}: {what}", damage_phrase(.what))]
+    /// A later release wrote the entry or head marker. It is intact, so nothing may repair or delete it. The shard halts.
+    #[error("the journal can't be read at slot {slot}: {what}")]
+    TooNew {
+        /// The first unreadable slot.
+        slot: Slot,
+        /// The part that can't be read.
+        what: String,
+    },
+    /// An entry breaks the hash chain, or an acknowledged entry is missing. The shard halts.
+    #[error("the journal is damaged at slot {slot}: {what}")]
     Damaged {
         /// The first unreadable slot.
         slot: Slot,
@@ -59,9 +66,13 @@ pub enum ReadError {
 }
 
 impl ReadError {
-    /// True if this error of `journal` reports damage, and not data of a later release.
-    pub fn is_damage(&self, journal: &dyn Journal) -> bool {
-        matches!(self, Self::Damaged { slot, .. } if !journal.is_newer(*slot))
+    /// Classifies the error.
+    pub fn fault(&self) -> Fault {
+        match self {
+            Self::TooNew { .. } => Fault::TooNew,
+            Self::Damaged { .. } => Fault::Damaged,
+            Self::Io(_) | Self::Trimmed { .. } => Fault::Unavailable,
+        }
     }
 }
 
@@ -88,10 +99,5 @@ pub trait Journal: Send + Sync + 'static {
     /// See [`crate::Driver::gate`].
     fn gate(&self) -> Option<Arc<dyn WriteGate>> {
         None
-    }
-    /// True if a [`ReadError::Damaged`] at this slot was caused by an entry or head marker of a later release.
-    fn is_newer(&self, slot: Slot) -> bool {
-        let _ = slot;
-        false
     }
 }

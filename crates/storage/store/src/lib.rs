@@ -8,7 +8,6 @@
 //! - [`acquire`] takes over a shard for a new owner.
 //! - [`Segments`] and [`Snapshots`] store the data that checkpoints refer to. [`Merge`] rewrites segments.
 //! - [`ExtentList`] holds extents in memory, compressed.
-//! - `internal` has the small traits that Klamm's own stores and wrappers implement, and the adapter that serves the traits above.
 //! - [`memory`] implements all of this in memory.
 //! - [`suite`] contains the tests that every carrier must pass.
 
@@ -26,15 +25,14 @@ mod fault;
 mod gate;
 mod head;
 pub mod index;
-#[doc(hidden)]
-pub mod internal;
 mod journal;
+mod lifetimes;
 mod manifest;
 pub mod memory;
 mod merge;
-mod newer;
 mod pace;
 mod pressure;
+mod read_only;
 mod replication;
 mod segments;
 mod snapshots;
@@ -42,31 +40,30 @@ pub mod suite;
 mod unconfirmed;
 mod usage;
 
-#[doc(hidden)]
-pub use acquire::acquire_checked;
-pub use acquire::{AcquireError, Claim, Ownership, acquire, acquire_when};
+pub use acquire::{AcquireError, Claim, Ownership, acquire, acquire_checked};
 pub use backend::{Backend, ConnectError};
 pub use batch_time::BatchTime;
 pub use blobs::{BlobError, BlobInfo, Blobs};
 pub use carrier::Carrier;
 pub use driver::{
-    Driver, DriverError, LISTING_AGE_MAX, Listing, Name, PutError, Small, Value, Written, flatten, slice,
-    value_bytes,
+    Driver, DriverError, LISTING_AGE_MAX, Listing, Name, PutError, Small, Value, Written, entry_range,
+    flatten, slice, small, value_bytes,
 };
 pub use entry::{Entry, EntryHash, EntryKind, Header, Key, Nonce};
 pub use extent_list::{ExtentIter, ExtentList};
-#[doc(hidden)]
 pub use fault::Fault;
 pub use gate::{
-    Admission, Bundled, LARGE_PUT_BYTES, Staged, StagedLocation, Staging, StagingWriter, WriteGate,
+    Admission, Bundled, HeldCounts, LARGE_PUT_BYTES, Staged, StagedLocation, Staging, StagingWriter,
+    WriteGate,
 };
 pub use head::Head;
 pub use journal::{AppendError, Journal, ReadError, Tail, TrimError};
+pub use lifetimes::{Lifetime, Lifetimes, PartGroups};
 pub use manifest::{ManifestEntry, ManifestStream};
-pub use merge::{BatchCheck, Merge, MergeSink, Rewrite};
-pub use newer::NewerSet;
+pub use merge::{BatchCheck, Merge, MergeKind, MergeSink, Rewrite};
 pub use pace::Pace;
 pub use pressure::SpacePressure;
+pub use read_only::{JournalSource, ReadOnlyDriver};
 pub use replication::Replication;
 pub use segments::{
     BatchAt, CompressedSegment, Extent, Keep, KeepOf, Place, SegmentError, SegmentId, SegmentInfo, Segments,

@@ -14,9 +14,9 @@ use klamm_model::{PartitionId, ShardId, Slot};
 use parking_lot::Mutex;
 
 use crate::{
-    BatchAt, Carrier, Driver, DriverError, Extent, Listing, Merge, MergeSink, Name, Pace, PutError,
-    SegmentError, SegmentId, SegmentInfo, Segments, ShardStore, SnapshotError, Snapshots, SpacePressure,
-    Value, Written,
+    BatchAt, Carrier, CompressedSegment, Driver, DriverError, Extent, Listing, Merge, MergeKind, MergeSink,
+    Name, Pace, PutError, SegmentError, SegmentId, SegmentInfo, Segments, ShardStore, SnapshotError,
+    Snapshots, SpacePressure, Value, Written,
     entry::HEADER_BYTES,
     segments::{Place, extents},
     slice, value_bytes,
@@ -27,8 +27,7 @@ pub use blobs::MemoryBlobs;
 /// The estimated memory of an entry or a batch, beside its bytes.
 const OVERHEAD_BYTES: usize = 384;
 
-/// The budget that a broker's in-memory stores share. It is not a stable interface.
-#[doc(hidden)]
+/// The budget that a broker's in-memory stores share.
 pub trait MemoryAccount: Send + Sync {
     /// Records the bytes that the store holds now.
     fn set(&self, bytes: usize);
@@ -75,8 +74,7 @@ impl MemoryStore {
         Self::default().into_shard_store(shard)
     }
 
-    /// Like [`Self::open`], for a store that refuses records while its account is full. It is not a stable interface.
-    #[doc(hidden)]
+    /// Like [`Self::open`], for a store that refuses records while its account is full.
     pub fn open_within(shard: ShardId, account: Box<dyn MemoryAccount>) -> ShardStore {
         Self { account: Some(account), ..Self::default() }.into_shard_store(shard)
     }
@@ -207,10 +205,11 @@ impl Segments for MemoryStore {
         Ok(info)
     }
 
-    async fn list(&self) -> Result<Vec<SegmentInfo>, SegmentError> {
+    async fn list_except(&self, skipped: &[SegmentId]) -> Result<Vec<CompressedSegment>, SegmentError> {
         let state = self.state.lock();
         let current = state.segments.values().filter(|segment| !state.is_replaced(&segment.info));
-        Ok(current.map(|segment| segment.info.clone()).collect())
+        let listed = current.filter(|segment| skipped.binary_search(&segment.info.id).is_err());
+        Ok(listed.map(|segment| CompressedSegment::new(&segment.info)).collect())
     }
 
     async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentError> {
@@ -225,7 +224,7 @@ impl Segments for MemoryStore {
         batches.iter().map(|batch| state.bytes_of(batch)).collect()
     }
 
-    async fn merge(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
+    async fn merge(&self, merge: &Merge, _: MergeKind) -> Result<Option<SegmentInfo>, SegmentError> {
         let inputs = self.state.lock().resolve_merge_inputs(merge)?;
         let mut sink = MergeBuffer { id: merge.output()?, batches: Vec::new(), bytes: Vec::new() };
         merge.copy(self, &inputs, &mut sink).await?;

@@ -8,10 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_model::{Offset, PartitionId, Slot};
 
-use crate::{
-    BatchAt, BatchTime, Extent, SegmentError, SegmentId, SegmentInfo, Segments, Value, flatten,
-    internal::{SegmentRead, SegmentStoreError},
-};
+use crate::{BatchAt, BatchTime, Extent, SegmentError, SegmentId, SegmentInfo, Segments, flatten};
 
 /// The approximate number of bytes that a merge reads, checks and writes at a time.
 const COPY_CHUNK_BYTES: u64 = 256 << 10;
@@ -66,6 +63,19 @@ pub trait MergeSink: Send {
     ) -> Result<(), SegmentError>;
 }
 
+/// The way in which a merge is carried out. A store without a special way treats each kind as `Copy`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MergeKind {
+    /// Copies the retained batches into a new segment.
+    Copy,
+    /// Produces a multipart segment (`docs/adr/0036`): one new index over the inputs' existing blobs. A blob is rewritten only if it
+    /// contains batches that are no longer needed.
+    Combine,
+    /// Only sorts a segment by partition (`docs/adr/0071`). It is not urgent, so it runs slowly, and fails with [`SegmentError::Full`] as
+    /// soon as the disk is short of space.
+    Reorder,
+}
+
 impl Merge {
     /// Returns the id of the merged segment. An input of generation `u32::MAX` is reported as damaged: generations increase by one, so no
     /// real merge reaches it.
@@ -102,8 +112,7 @@ impl Merge {
         needed.into_iter().any(|offsets| offsets.start <= last && first < offsets.end)
     }
 
-    /// Returns true if the merge retains all offsets of an extent, and does not rewrite its partition. It is not a stable interface.
-    #[doc(hidden)]
+    /// Returns true if the merge retains all offsets of an extent, and does not rewrite its partition.
     pub fn copies_unchanged(&self, extent: &Extent) -> bool {
         let mut kept = self.keep.get(&extent.partition).into_iter().flatten();
         kept.any(|offsets| offsets.start <= extent.base_offset && extent.last_offset < offsets.end)
@@ -120,23 +129,12 @@ impl Merge {
     }
 
     /// Reads the retained batches of the inputs, checks them, and passes them to `sink`.
-    pub async fn copy<S: Segments>(
+    pub async fn copy(
         &self,
-        store: &S,
+        store: &dyn Segments,
         inputs: &[SegmentInfo],
         sink: &mut dyn MergeSink,
     ) -> Result<(), SegmentError> {
-        self.copy_from(&ReleasedSource(store), inputs, sink).await.map_err(SegmentStoreError::into_released)
-    }
-
-    /// Like [`Merge::copy`], for the internal traits. It is not a stable interface.
-    #[doc(hidden)]
-    pub async fn copy_from<S: SegmentRead>(
-        &self,
-        store: &S,
-        inputs: &[SegmentInfo],
-        sink: &mut dyn MergeSink,
-    ) -> Result<(), SegmentStoreError> {
         let mut previous: Option<(PartitionId, Offset)> = None;
         for (id, extent) in self.extents(inputs) {
             let mut batches = store.index(id, &extent).await?;
@@ -148,7 +146,7 @@ impl Merge {
             batches.retain(|batch| self.needs(partition, batch.base_offset, batch.last_offset));
             if let Some((first, last)) = batches.first().zip(batches.last()) {
                 let ends = [first.base_offset, last.base_offset];
-                self.copy_batches_from(store, id, partition, &batches, ends, sink).await?;
+                self.copy_batches(store, id, partition, &batches, ends, sink).await?;
             }
         }
         Ok(())
@@ -181,23 +179,9 @@ impl Merge {
 
     /// Like [`Merge::copy`], for some batches of one extent. `ends` holds the base offsets of the extent's first and last retained batch;
     /// these two are copied even if they are empty. Returns true if a batch was rewritten or dropped.
-    pub async fn copy_batches<S: Segments>(
+    pub async fn copy_batches(
         &self,
-        store: &S,
-        id: SegmentId,
-        partition: PartitionId,
-        batches: &[BatchAt],
-        ends: [Offset; 2],
-        sink: &mut dyn MergeSink,
-    ) -> Result<bool, SegmentError> {
-        self.copy_batches_from(&ReleasedSource(store), id, partition, batches, ends, sink).await
-    }
-
-    /// Like [`Merge::copy_batches`], for the internal traits. It is not a stable interface.
-    #[doc(hidden)]
-    pub async fn copy_batches_from<S: SegmentRead>(
-        &self,
-        store: &S,
+        store: &dyn Segments,
         id: SegmentId,
         partition: PartitionId,
         batches: &[BatchAt],
@@ -235,19 +219,6 @@ impl Merge {
             rest = after;
         }
         Ok(is_changed)
-    }
-}
-
-/// An implementation of the released trait, as the source of a merge. Its errors pass through unchanged.
-struct ReleasedSource<'a, S>(&'a S);
-
-impl<S: Segments> SegmentRead for ReleasedSource<'_, S> {
-    async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentStoreError> {
-        Ok(self.0.index(id, extent).await?)
-    }
-
-    async fn read(&self, batches: &[BatchAt]) -> Result<Vec<Value>, SegmentError> {
-        self.0.read(batches).await
     }
 }
 

@@ -19,7 +19,8 @@ use futures_util::{TryStreamExt as _, future::BoxFuture};
 use klamm_model::{Epoch, Offset, PartitionId, Slot};
 
 use crate::{
-    BatchCheck, BatchTime, ExtentList, Key, ManifestEntry, ManifestStream, Merge, SpacePressure, Value,
+    BatchCheck, BatchTime, ExtentList, Fault, Key, ManifestEntry, ManifestStream, Merge, MergeKind,
+    SpacePressure, Value, index::IndexError,
 };
 
 /// The id of a segment within its shard. An id is never reused for different bytes. A reader that holds a location in a replaced segment
@@ -147,8 +148,16 @@ impl CompressedSegment {
 /// The reason why a segment could not be written or read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SegmentError {
-    /// The stored bytes are corrupt, or a later release wrote them ([`Segments::is_newer`]).
-    #[error("segment {id} {}: {what}", crate::newer::damage_phrase(.what))]
+    /// A later release wrote the segment. It is intact, so nothing may repair or delete it.
+    #[error("segment {id} can't be read: {what}")]
+    TooNew {
+        /// The segment.
+        id: SegmentId,
+        /// The part that can't be read.
+        what: String,
+    },
+    /// The stored bytes are corrupt.
+    #[error("segment {id} is damaged: {what}")]
     Damaged {
         /// The segment.
         id: SegmentId,
@@ -167,9 +176,24 @@ pub enum SegmentError {
 }
 
 impl SegmentError {
-    /// True if this error of `segments` reports damage, which may be repaired, and not data of a later release.
-    pub fn is_damage(&self, segments: &dyn Segments) -> bool {
-        matches!(self, Self::Damaged { id, .. } if !segments.is_newer(*id))
+    /// Returns the error for an index that can't be decoded. `part` names the index, or the part of it.
+    pub fn of_index(id: SegmentId, part: &str, error: &IndexError) -> Self {
+        let what = format!("{part}: {error}");
+        match error {
+            IndexError::TooNew => Self::TooNew { id, what },
+            IndexError::Damaged(_) => Self::Damaged { id, what },
+        }
+    }
+
+    /// Classifies the error.
+    pub fn fault(&self) -> Fault {
+        match self {
+            Self::TooNew { .. } => Fault::TooNew,
+            Self::Damaged { .. } => Fault::Damaged,
+            Self::Gone(_) => Fault::Absent,
+            Self::Full(_) => Fault::Full,
+            Self::Io(_) => Fault::Unavailable,
+        }
     }
 }
 
@@ -210,33 +234,20 @@ pub struct StorageCheck {
 }
 
 /// Manages a shard's journal files, and the segments into which they are sealed and merged.
-///
-/// This trait is closed: it gains no more methods. An implementation that wraps another one must forward all methods.
 #[async_trait]
 pub trait Segments: Send + Sync + 'static {
     /// Initializes the store for a new owner in `epoch`. The journal starts at `head`, and `manifest` is the list of segments in the
-    /// checkpoint at that slot. Must be called before any other method.
+    /// checkpoint at that slot. Must be called before any other method, and has no effect if the stream fails. A store that discovers its
+    /// segments by itself reads the manifest only to report its errors.
     async fn begin(
-        &self,
-        epoch: Epoch,
-        head: Slot,
-        manifest: Vec<(Bytes, Bytes)>,
-    ) -> Result<(), SegmentError> {
-        let _ = (epoch, head, manifest);
-        Ok(())
-    }
-    /// Like [`Segments::begin`], but streams the manifest, which need not fit in memory. Has no effect if the stream fails.
-    async fn begin_streamed(
         &self,
         epoch: Epoch,
         head: Slot,
         mut manifest: ManifestStream<'_>,
     ) -> Result<(), SegmentError> {
-        let mut all = Vec::new();
-        while let Some(pairs) = manifest.try_next().await? {
-            all.extend(pairs);
-        }
-        self.begin(epoch, head, all).await
+        let _ = (epoch, head);
+        while manifest.try_next().await?.is_some() {}
+        Ok(())
     }
     /// Like [`Segments::begin`], for a reader that is advancing from an earlier checkpoint. The new manifest is the earlier one, minus the
     /// pairs whose keys are in `removed` (sorted and disjoint), plus `added`. Returns false if the store needs the complete manifest. Has
@@ -250,30 +261,22 @@ pub trait Segments: Send + Sync + 'static {
         let _ = (head, removed, added);
         Ok(false)
     }
-    /// Returns the manifest for a checkpoint up to `end`, as sorted key-value pairs. It is empty if the store discovers its segments by
-    /// itself.
-    fn manifest(&self, end: Slot) -> Vec<(Bytes, Bytes)> {
+    /// Returns the manifest for a checkpoint up to `end`, sorted by key. It is empty if the store discovers its segments by itself.
+    fn manifest(&self, end: Slot) -> Vec<Arc<dyn ManifestEntry>> {
         let _ = end;
         Vec::new()
-    }
-    /// Like [`Segments::manifest`], but the values are encoded on demand. A checkpoint calls only one of the two.
-    fn manifest_entries(&self, end: Slot) -> Vec<Arc<dyn ManifestEntry>> {
-        self.manifest(end).into_iter().map(|pair| Arc::new(pair) as Arc<dyn ManifestEntry>).collect()
     }
     /// Notifies the store that the checkpoint up to `end` is now the journal's head, so no owner will recover from an earlier one.
     fn head_moved(&self, end: Slot) {
         let _ = end;
     }
-    /// Compares the segments that the shard refers to with the contents of the store.
-    async fn check(&self) -> Result<StorageCheck, SegmentError> {
-        let segments = self.list_compressed().await?;
+    /// Compares the segments that the shard refers to with the contents of the store. It ignores the `dead` segments (sorted), which have no
+    /// live records and may already be deleted.
+    async fn check(&self, dead: &[SegmentId]) -> Result<StorageCheck, SegmentError> {
+        let _ = dead;
+        let segments = self.list_except(&[]).await?;
         let bytes = segments.iter().map(|info| info.bytes).sum();
         Ok(StorageCheck { segments: segments.len(), bytes, ..StorageCheck::default() })
-    }
-    /// Like [`Segments::check`], but ignores the `dead` segments (sorted), which have no live records and may already be deleted.
-    async fn check_except(&self, dead: &[SegmentId]) -> Result<StorageCheck, SegmentError> {
-        let _ = dead;
-        self.check().await
     }
     /// Deletes the orphaned data that earlier owners left unfinished. Call it after a checkpoint of this owner has become the head.
     async fn sweep(&self) -> Result<(), SegmentError> {
@@ -284,21 +287,11 @@ pub trait Segments: Send + Sync + 'static {
         let _ = tiering;
         Ok(())
     }
-    /// True if a [`SegmentError::Damaged`] for this segment was caused by an index of a later release. Such a segment must not be repaired.
-    fn is_newer(&self, id: SegmentId) -> bool {
-        let _ = id;
-        false
-    }
-    /// Replaces a damaged segment with another replica of it, if the store has several. Returns true if the segment was replaced.
-    async fn heal(&self, id: SegmentId) -> Result<bool, SegmentError> {
-        let _ = id;
+    /// Replaces a damaged segment with another replica of it, if the store has several, and returns true if it did. Of a multipart segment,
+    /// it replaces only the index, and the part that holds `batch`.
+    async fn heal(&self, id: SegmentId, batch: Option<&BatchAt>) -> Result<bool, SegmentError> {
+        let _ = (id, batch);
         Ok(false)
-    }
-    /// Like [`Segments::heal`], after a read of this batch has failed. For a multipart segment, `heal` repairs only the index, whereas this
-    /// also repairs the part that holds the batch.
-    async fn heal_batch(&self, id: SegmentId, batch: &BatchAt) -> Result<bool, SegmentError> {
-        let _ = batch;
-        self.heal(id).await
     }
     /// Returns `Some` while the store's disks are short of space.
     fn pressure(&self) -> Option<SpacePressure> {
@@ -331,19 +324,13 @@ pub trait Segments: Send + Sync + 'static {
         slots: Range<Slot>,
         batches: Vec<(PartitionId, BatchAt)>,
     ) -> Result<SegmentInfo, SegmentError>;
-    /// Lists all segments, sorted by id, except those that a merge has replaced, so no two share a slot. The list stays valid until the
-    /// next merge or deletion is requested: an earlier one whose caller stopped waiting has either completed or never will.
-    async fn list(&self) -> Result<Vec<SegmentInfo>, SegmentError>;
-    /// Like [`Segments::list`], but with compressed extents, which take far less memory.
-    async fn list_compressed(&self) -> Result<Vec<CompressedSegment>, SegmentError> {
-        let segments = self.list().await?;
-        Ok(segments.iter().map(CompressedSegment::new).collect())
-    }
-    /// Like [`Segments::list_compressed`], but omits the `skipped` segments (sorted), so their directories need not be read.
-    async fn list_except(&self, skipped: &[SegmentId]) -> Result<Vec<CompressedSegment>, SegmentError> {
-        let mut segments = self.list_compressed().await?;
-        segments.retain(|info| skipped.binary_search(&info.id).is_err());
-        Ok(segments)
+    /// Lists the segments, sorted by id, except the `skipped` ones (sorted) and those that a merge has replaced, so no two share a slot. The
+    /// list stays valid until the next merge or deletion is requested: an earlier one whose caller stopped waiting has either completed or
+    /// never will.
+    async fn list_except(&self, skipped: &[SegmentId]) -> Result<Vec<CompressedSegment>, SegmentError>;
+    /// Lists all segments with their extents decoded, which takes far more memory.
+    async fn list(&self) -> Result<Vec<SegmentInfo>, SegmentError> {
+        Ok(self.list_except(&[]).await?.iter().map(CompressedSegment::decompress).collect())
     }
     /// Returns the batches of an extent, sorted by offset, each at a `Place::Segment`.
     async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentError>;
@@ -375,31 +362,21 @@ pub trait Segments: Send + Sync + 'static {
     fn read_ahead(&self, last: &BatchAt, extents: &[(SegmentId, Extent)], bytes: u64) {
         let _ = (last, extents, bytes);
     }
-    /// Returns the first segment within `slots` that is still in write order, and that [`Segments::reorder`] can sort now. Returns `None`
+    /// Returns the first segment within `slots` that is still in write order, and that [`MergeKind::Reorder`] can sort now. Returns `None`
     /// while the disk lacks the space, and for a store that sorts its segments by itself.
     async fn next_unsorted(&self, slots: Range<Slot>) -> Result<Option<SegmentInfo>, SegmentError> {
         let _ = slots;
         Ok(None)
     }
-    /// Like [`Segments::merge`], for a merge that only sorts a segment by partition (`docs/adr/0071`). It is not urgent, so it runs slowly,
-    /// and fails with [`SegmentError::Full`] as soon as the disk is short of space.
-    async fn reorder(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
-        self.merge(merge).await
-    }
-    /// Returns true if [`Segments::combine`] is cheaper than [`Segments::merge`].
+    /// Returns true if [`MergeKind::Combine`] is cheaper than a copy.
     fn can_combine(&self) -> bool {
         false
-    }
-    /// Like [`Segments::merge`], but produces a multipart segment (`docs/adr/0036`): one new index over the inputs' existing blobs. A blob
-    /// is rewritten only if it contains batches that are no longer needed. Requires [`klamm_model::FormatLevel::MULTIPART_SEGMENTS`].
-    async fn combine(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
-        self.merge(merge).await
     }
     /// Merges adjacent segments into one that contains only the batches that are still needed. The journal must no longer need any of their
     /// slots. The new segment is durable when this returns, and the inputs stay readable until they are deleted. If no batch is needed,
     /// nothing is written and the result is `None`. A crash during the merge leaves only the inputs. A crash after it leaves the merged
-    /// segment.
-    async fn merge(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError>;
+    /// segment. A store with replicas repairs a damaged input.
+    async fn merge(&self, merge: &Merge, kind: MergeKind) -> Result<Option<SegmentInfo>, SegmentError>;
     /// Returns the segments that merges have replaced. The caller deletes them once no reader is directed to them.
     fn replaced(&self) -> Vec<SegmentId>;
     /// Deletes a segment. The journal must no longer need any of its slots.

@@ -6,12 +6,22 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 
+use crate::Fault;
+
 /// The reason why an operation on a snapshot chunk failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
     /// The chunk does not exist. Either a newer checkpoint replaced the one that refers to it, or it was lost.
     #[error("snapshot chunk {0}: there is no such chunk")]
     Missing(String),
+    /// A later release wrote the chunk. It is intact, so nothing may repair or delete it.
+    #[error("snapshot chunk {name}: {what}")]
+    TooNew {
+        /// The chunk's name.
+        name: String,
+        /// The part that can't be read.
+        what: String,
+    },
     /// The chunk is corrupt or permanently unreadable.
     #[error("snapshot chunk {name}: {what}")]
     Damaged {
@@ -30,6 +40,18 @@ pub enum SnapshotError {
     },
 }
 
+impl SnapshotError {
+    /// Classifies the error.
+    pub fn fault(&self) -> Fault {
+        match self {
+            Self::Missing(_) => Fault::Absent,
+            Self::TooNew { .. } => Fault::TooNew,
+            Self::Damaged { .. } => Fault::Damaged,
+            Self::Io { .. } => Fault::Unavailable,
+        }
+    }
+}
+
 /// A store of snapshot chunks.
 #[async_trait]
 pub trait Snapshots: Send + Sync + 'static {
@@ -41,11 +63,6 @@ pub trait Snapshots: Send + Sync + 'static {
     async fn heal(&self, name: &str) -> Result<bool, SnapshotError> {
         let _ = name;
         Ok(false)
-    }
-    /// True if a [`SnapshotError::Damaged`] for this chunk was caused by a format of a later release.
-    fn is_newer(&self, name: &str) -> bool {
-        let _ = name;
-        false
     }
     /// Returns the names of all chunks.
     async fn list(&self) -> Result<Vec<String>, SnapshotError>;

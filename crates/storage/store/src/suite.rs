@@ -56,7 +56,7 @@ pub const SHARD: ShardId = ShardId(7);
 #[async_trait]
 pub trait Harness: Sized + Send + Sync + 'static {
     /// The carrier's driver.
-    type Driver: Driver;
+    type Driver: Driver + ?Sized;
 
     /// True if a restart truncates a corrupt entry at the end of the journal, because a power failure may tear the last write. Otherwise, a
     /// corrupt entry is damage at any position.
@@ -213,7 +213,7 @@ impl Yielder {
     }
 }
 
-fn journal_over<D: Driver>(driver: &Arc<D>) -> Arc<Carrier<D>> {
+fn journal_over<D: Driver + ?Sized>(driver: &Arc<D>) -> Arc<Carrier<D>> {
     Arc::new(Carrier::new(Arc::clone(driver), SHARD))
 }
 

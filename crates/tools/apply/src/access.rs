@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_access_api::AccessClient;
+use klamm_api::access::AccessClient;
 use klamm_client::{Client, Effect};
 use klamm_resources::principal::{AclRule, PasswordAction, PrincipalSettings, Step, plan};
 use klamm_security::{ANY, Acl, Pattern, Permission, Quota, QuotaOwner, ROLE_PREFIX, ResourceType};
@@ -314,13 +314,13 @@ pub(crate) async fn useless_denials(client: &Client, items: &[Item<PrincipalWork
 }
 
 impl PrincipalWork {
-    pub(crate) async fn change_quotas(
+    pub(crate) async fn alter_quotas(
         &self,
         client: &Client,
         effect: Effect,
     ) -> Result<(), klamm_client::Error> {
         match quota_owner(&self.principal).filter(|_| !self.rate_changes.is_empty()) {
-            Some(owner) => client.change_quotas(&owner, &self.rate_changes, effect).await,
+            Some(owner) => client.alter_quotas(&owner, &self.rate_changes, effect).await,
             None => Ok(()),
         }
     }
@@ -340,7 +340,7 @@ impl PrincipalWork {
             match client.users().await?.iter().find(|listed| listed.name == user) {
                 Some(listed) => client.delete_user(listed).await?,
                 None => match access.revoke(&self.principal).await {
-                    Ok(_) | Err(klamm_access_api::Error::NotServed) => {}
+                    Ok(_) | Err(klamm_api::access::Error::NotServed) => {}
                     Err(error) => return Err(error.into()),
                 },
             }
@@ -359,7 +359,7 @@ impl PrincipalWork {
                         client.remove_acls(&acls(rules)).await?;
                     }
                 }
-                Step::SetQuotas(_) => self.change_quotas(client, Effect::Apply).await?,
+                Step::SetQuotas(_) => self.alter_quotas(client, Effect::Apply).await?,
                 Step::AddMembers(members) => {
                     // New members find the caps in place.
                     if let Some(caps) = caps.take() {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_access_api::{AccessClient, Error as AccessError, Failure};
+use klamm_api::access::{AccessClient, Error as AccessError, Failure};
 use klamm_client::{Client, ErrorCode};
 use klamm_registry_client::RegistryClient;
 use klamm_security::{Acl, AclFilter, QuotaOwner, ROLE_PREFIX};

@@ -74,7 +74,7 @@ pub enum ApplyError {
     Client(#[from] klamm_client::Error),
     /// A call about roles failed.
     #[error(transparent)]
-    Access(#[from] klamm_access_api::Error),
+    Access(#[from] klamm_api::access::Error),
     /// A call to the schema registry failed.
     #[error(transparent)]
     Registry(#[from] klamm_registry_client::Error),
@@ -86,7 +86,7 @@ impl ApplyError {
         match self {
             Self::Client(error) => is_denial(error),
             Self::Access(error) => {
-                matches!(error, klamm_access_api::Error::Refused(klamm_access_api::Failure::Denied(_)))
+                matches!(error, klamm_api::access::Error::Refused(klamm_api::access::Failure::Denied(_)))
             }
             _ => false,
         }

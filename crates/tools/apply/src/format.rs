@@ -152,9 +152,9 @@ spec!(
     }
 );
 
-impl From<klamm_access_api::Caps> for CapsSpec {
-    fn from(caps: klamm_access_api::Caps) -> Self {
-        let klamm_access_api::Caps {
+impl From<klamm_api::access::Caps> for CapsSpec {
+    fn from(caps: klamm_api::access::Caps) -> Self {
+        let klamm_api::access::Caps {
             partitions,
             stored_bytes,
             groups,
@@ -167,7 +167,7 @@ impl From<klamm_access_api::Caps> for CapsSpec {
     }
 }
 
-impl From<CapsSpec> for klamm_access_api::Caps {
+impl From<CapsSpec> for klamm_api::access::Caps {
     fn from(
         CapsSpec { partitions, stored_bytes, groups, schemas, producers, retention_ms, classes }: CapsSpec,
     ) -> Self {

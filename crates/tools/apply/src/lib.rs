@@ -1,5 +1,5 @@
 //! Brings a cluster's topics, ACLs, roles, quotas, teams and schemas to the state that YAML files describe, and exports such files
-//! (`docs/adr/0099`). It is a client of any Kafka broker. The command line and REST use it. Not a stable interface.
+//! (`docs/adr/0099`). It is a client of any Kafka broker. The command line and REST use it.
 //!
 //! Contract: a [`Plan`] is validated as a whole before its first change. Only a resource that the same set has created is ever pruned.
 

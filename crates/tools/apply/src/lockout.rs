@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use klamm_access_api::{AccessClient, Error as AccessError, Failure, Identity};
+use klamm_api::access::{AccessClient, Error as AccessError, Failure, Identity};
 use klamm_client::{Client, ConfigOwner};
 use klamm_resources::principal::Step;
 use klamm_security::{

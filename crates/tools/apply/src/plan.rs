@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use klamm_access_api::AccessClient;
+use klamm_api::access::AccessClient;
 use klamm_client::{Effect, ErrorCode};
 
 use crate::{
@@ -163,10 +163,10 @@ impl Plan {
                 (outcome, _) => outcome,
             };
         for item in &self.principals {
-            note(item.work.change_quotas(client, Effect::Validate).await, &item.document)?;
+            note(item.work.alter_quotas(client, Effect::Validate).await, &item.document)?;
         }
         for Item { work, document, .. } in &self.quotas {
-            note(client.change_quotas(&work.owner, &work.changes, Effect::Validate).await, document)?;
+            note(client.alter_quotas(&work.owner, &work.changes, Effect::Validate).await, document)?;
         }
         self.notes.extend(was_denied.then(|| {
             "the brokers have not checked all changes, because this user may not make them".to_owned()
@@ -269,7 +269,7 @@ impl Plan {
             self.change_principals(cluster).await?;
         }
         for Item { change, work, document, .. } in &mut self.quotas {
-            let changed = client.alter_quotas(&work.owner, &work.changes).await;
+            let changed = client.alter_quotas(&work.owner, &work.changes, Effect::Apply).await;
             changed.map_err(|error| located(error.into(), document.as_ref()))?;
             change.applied = true;
         }

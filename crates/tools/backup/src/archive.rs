@@ -16,7 +16,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use klamm_backup_api::AbortedTransaction;
+use klamm_api::backup::AbortedTransaction;
 use klamm_env::{Entropy, Env};
 use klamm_store::{Blobs as _, Small, flatten};
 use klamm_store_object::ObjectBlobs;

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use klamm_backup_api::{CLIENT_ID, Call, CallError, Failure, Probe, Status, WriteFile, call_broker};
+use klamm_api::backup::{CLIENT_ID, Call, CallError, Failure, Probe, Status, WriteFile, call_broker};
 use klamm_client::{Client, Options, TokenSource};
 use klamm_env::{Backoff, Env};
 use parking_lot::Mutex;

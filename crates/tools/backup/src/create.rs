@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use chrono::{DateTime, Datelike as _, Timelike as _};
-use klamm_backup_api::{ExportCatalog, File, LogBounds, PartitionKey, ReadLogEnds};
+use klamm_api::backup::{ExportCatalog, File, LogBounds, PartitionKey, ReadLogEnds};
 use klamm_client::{Options, TokenSource};
 use klamm_env::Env;
 

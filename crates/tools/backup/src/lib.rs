@@ -1,5 +1,5 @@
 //! Backs up a running cluster, and restores a backup into a new one (`docs/adr/0026`). This crate is a client of the brokers' private API
-//! (`klamm-backup-api`), so it works with every store.
+//! (`klamm_api::backup`), so it works with every store.
 //!
 //! Contract: a backup exists once its manifest is written, and by then all its parts are durable. Files in an archive are never modified,
 //! and only [`prune()`] deletes them, so any number of runs may use an archive concurrently, and any run may be killed. A run holds only
@@ -28,7 +28,7 @@ pub use archive::Archive;
 pub use create::{CreateOptions, create};
 pub use encryption::{EncryptionKey, InvalidEncryptionKey};
 pub use error::{Error, KeyMismatch, Result};
-pub use klamm_backup_api::{CheckPage, check_page};
+pub use klamm_api::backup::{CheckPage, check_page};
 pub use manifest::Summary;
 pub use progress::Progress;
 pub use prune::{PruneOutcome, PrunePolicy, prune};

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use klamm_backup_api::{Catalog, Group, LogBounds, PartitionKey};
+use klamm_api::backup::{Catalog, Group, LogBounds, PartitionKey};
 use prost::Message;
 use serde::Serialize;
 
@@ -237,7 +237,7 @@ impl Manifest {
         let mut omitted =
             vec!["the brokers' own configuration", "transactional ids", "the members of groups"];
         omitted.extend(self.has_share_groups().then_some("the delivery counts of share groups"));
-        let is_exported = |topic: &klamm_backup_api::Topic| {
+        let is_exported = |topic: &klamm_api::backup::Topic| {
             topic.configs.get("klamm.iceberg.mode").is_some_and(|mode| mode != "off")
         };
         omitted.extend(
@@ -273,7 +273,7 @@ impl Manifest {
 
 #[cfg(test)]
 mod tests {
-    use klamm_backup_api::{GroupConfigs, OffsetRange, SharePartition, ShareTopic};
+    use klamm_api::backup::{GroupConfigs, OffsetRange, SharePartition, ShareTopic};
 
     use super::*;
 

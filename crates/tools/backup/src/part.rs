@@ -9,7 +9,7 @@
 //! Invariant: the name has all that a later backup needs to use the part again, and never stands for other contents.
 
 use bytes::Bytes;
-use klamm_backup_api::AbortedTransaction;
+use klamm_api::backup::AbortedTransaction;
 use prost::Message;
 use twox_hash::XxHash3_64;
 

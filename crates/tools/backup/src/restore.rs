@@ -13,7 +13,7 @@ mod until;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use klamm_backup_api::{
+use klamm_api::backup::{
     BeginRestore, CommitGroups, CreateTopic, FinishRestore, Group, ImportRegistry, Topic, WriteFile,
 };
 use klamm_client::{Options, TokenSource};

@@ -8,7 +8,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
-use klamm_backup_api::{File, ListFiles, PAYLOAD_BYTES_MAX, ReadFile};
+use klamm_api::backup::{File, ListFiles, PAYLOAD_BYTES_MAX, ReadFile};
 use serde_json::Value;
 
 use crate::{Error, Result, cluster::ClusterClient, concurrently, manifest::SqlCatalogEntry};

@@ -1,5 +1,5 @@
 //! Copies a range of a topic's records to another topic, or returns dead letters to their topics (`docs/adr/0098`). It is a client of any
-//! Kafka broker. The command line and REST use it, and its [`Guard`] for their other writes. Not a stable interface.
+//! Kafka broker. The command line and REST use it, and its [`Guard`] for their other writes.
 //!
 //! Contract: each step commits its records and its progress in one transaction. So the same job can be opened again after any failure, and
 //! `read_committed` consumers get each record once.

@@ -2,7 +2,7 @@
 
 use std::{io, path::PathBuf, sync::Arc};
 
-use klamm_iceberg_api::ExportState;
+use klamm_api::iceberg::ExportState;
 use klamm_iceberg_format::{FormatError, Incompatible, SchemaName, Warning};
 use klamm_store::{BlobError, ConnectError, PutError};
 

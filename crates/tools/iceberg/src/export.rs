@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
+use klamm_api::iceberg::ExportGap;
 use klamm_client::{At, TopicPartition};
-use klamm_iceberg_api::ExportGap;
 use klamm_iceberg_format::{KeySettings, Mapping, Mode, PartitionRule, metadata::TableMetadata};
 use klamm_schema::Guid;
 use twox_hash::XxHash3_128;
@@ -81,9 +81,7 @@ impl Host {
         let mapping = Mapping::for_topic();
         let mut metadata = new_metadata(folder, &mapping, topic.partition_rule(&mapping));
         progress.store(&mut metadata);
-        metadata
-            .properties
-            .extend(topic.has_free_locations.then(|| (ERRORS_BESIDE_PROPERTY.to_owned(), "true".to_owned())));
+        metadata.properties.insert(ERRORS_BESIDE_PROPERTY.to_owned(), "true".to_owned());
         Ok(metadata)
     }
 }

@@ -12,10 +12,10 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, future::join_all};
-use klamm_client::At;
-use klamm_iceberg_api::{
+use klamm_api::iceberg::{
     ExportState, ExportWarning, Failure, LoadedTable, Namespace, ReplayStatus, TableName, TableStatus,
 };
+use klamm_client::At;
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,

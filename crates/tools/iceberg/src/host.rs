@@ -63,8 +63,6 @@ pub struct ExportedTopic {
     pub is_mirrored: bool,
     /// True if the topic's `cleanup.policy` has `compact`.
     pub is_compacted: bool,
-    /// True if the cluster's format level lets a new table have files outside its folder.
-    pub has_free_locations: bool,
     /// `klamm.iceberg.namespace`, if it is set.
     pub namespace: Option<String>,
     /// `klamm.iceberg.table`, or else the topic's name.

@@ -10,9 +10,9 @@ mod tables;
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
+use klamm_api::iceberg::Namespace;
 use klamm_env::Env;
 use klamm_http_client::{Client, Method, Options, ProxySettings, Request, StatusCode, header};
-use klamm_iceberg_api::Namespace;
 use klamm_store_object::AwsIdentity;
 use serde_json::Value;
 use tokio::{

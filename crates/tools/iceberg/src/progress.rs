@@ -5,8 +5,8 @@ use std::{
     ops::Range,
 };
 
+use klamm_api::iceberg::{ExportGap, ExportWarning};
 use klamm_client::Record;
-use klamm_iceberg_api::{ExportGap, ExportWarning};
 use klamm_iceberg_format::{Truncation, manifest::TableFile, metadata::TableMetadata};
 use serde::{Deserialize, Serialize};
 use serde_json::json;

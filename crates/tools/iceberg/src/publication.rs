@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::{
     error::Result,
     folder::TableFolder,
-    host::{ExportedTopic, Host},
+    host::Host,
     memory::Memory,
     outside::{Identifier, OutsideCatalog, Updated, Wanted, may_have_lost_files, other_manifest_lists},
     snapshot::Change,
@@ -82,10 +82,8 @@ impl Table {
     }
 
     /// Returns true if an outside catalog may still choose where the files go.
-    pub(crate) fn awaits_location(&self, topic: &ExportedTopic) -> bool {
-        topic.has_free_locations
-            && self.metadata.sequence() == 0
-            && !self.metadata.properties.contains_key(LINK_PROPERTY)
+    pub(crate) fn awaits_location(&self) -> bool {
+        self.metadata.sequence() == 0 && !self.metadata.properties.contains_key(LINK_PROPERTY)
     }
 
     /// Brings the twin up to the committed metadata. If it `expires`, the twin also loses the snapshots that have expired.
@@ -93,7 +91,7 @@ impl Table {
     #[klamm_env::boxed]
     pub(crate) async fn publish(
         &mut self,
-        (host, memory, topic): (&Host, &Memory, &ExportedTopic),
+        (host, memory): (&Host, &Memory),
         (catalog, identifier): (&OutsideCatalog, Identifier),
         expires: bool,
     ) -> Result<Published> {
@@ -128,7 +126,7 @@ impl Table {
             link.kept_sequence = Some(self.metadata.sequence()).filter(|sequence| *sequence > 0);
         }
         let mut metadata = self.metadata.clone();
-        if topic.has_free_locations && self.metadata.sequence() == 0 {
+        if self.metadata.sequence() == 0 {
             link.location = Some(location.clone()).filter(|location| *location != self.folder.location);
             metadata.table_uuid = twin["table-uuid"].as_str().unwrap_or(&link.id).to_owned();
         }

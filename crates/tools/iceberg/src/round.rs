@@ -4,9 +4,9 @@ mod order;
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
+use klamm_api::iceberg::ExportGap;
 use klamm_client::{At, Client, Fetched, Fetcher, Isolation, Record, TopicPartition};
 use klamm_env::busy;
-use klamm_iceberg_api::ExportGap;
 use klamm_iceberg_format::{Mode, Rejection, Truncation, system_columns::KafkaRecord};
 use tokio::{sync::SemaphorePermit, time::timeout};
 

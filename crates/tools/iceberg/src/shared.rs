@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use klamm_api::iceberg::TableStatus;
 use klamm_client::At;
-use klamm_iceberg_api::TableStatus;
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, watch},

@@ -2,8 +2,8 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
+use klamm_api::iceberg::{ExportState, ExportWarning, Namespace, ReplayStatus};
 use klamm_env::{Backoff, LogLimit, busy};
-use klamm_iceberg_api::{ExportState, ExportWarning, Namespace, ReplayStatus};
 use klamm_iceberg_format::{Mode, manifest::Content};
 use tokio::time::timeout;
 
@@ -146,9 +146,7 @@ impl Task {
         if let Err(denial) = host.owners.authorize(topic) {
             return Ok(RoundEnd::Stopped(Error::Denied(denial)));
         } else if host.outside_catalog.is_some()
-            && (export.table.awaits_location(topic)
-                || export.errors.awaits_location(topic)
-                || self.is_stranded())
+            && (export.table.awaits_location() || export.errors.awaits_location() || self.is_stranded())
         {
             return Ok(RoundEnd::Waiting);
         }
@@ -229,7 +227,7 @@ impl Task {
                 (is_managed_by_service(&table.files_folder.location), false);
             let identifier = catalog.identifier(namespace, topic.namespace.as_deref(), &topic.table);
             let published =
-                match table.publish((&self.host, &self.memory, topic), (catalog, identifier), sweeps).await {
+                match table.publish((&self.host, &self.memory), (catalog, identifier), sweeps).await {
                     Err(error) if error.is_of_catalog() => return Ok(Some(error)),
                     published => published?,
                 };

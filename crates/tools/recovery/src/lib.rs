@@ -33,8 +33,6 @@ pub use error::RecoveryError;
 pub use folder::interrupted_command;
 pub use rebuild::OpenedShard;
 pub use recover::recover;
-#[doc(hidden)]
-pub use recover::recover_directories;
 pub use repair::Repair;
 pub use report::Report;
 pub use salvage::{

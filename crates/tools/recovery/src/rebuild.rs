@@ -9,7 +9,7 @@ use klamm_model::{Epoch, ShardId, Slot};
 use klamm_shard::{Checkpoint, Evidence};
 use klamm_store::{
     Blobs, Driver, Entry, EntryHash, EntryKind, Head, Key, Listing, Name, SegmentId, Segments as _,
-    ShardStore, Tail, Written, flatten, internal::Adapter,
+    ShardStore, Tail, Written, flatten,
 };
 use klamm_store_blobs::{RemoteShard, shard_store};
 
@@ -25,7 +25,7 @@ pub struct OpenedShard {
     /// The shard as a broker sees it.
     pub store: ShardStore,
     /// The shard with all its remaining entries, whether or not its chain reaches them. None unless it is in a remote store.
-    pub remains: Option<Arc<Adapter<RemoteShard>>>,
+    pub remains: Option<Arc<RemoteShard>>,
 }
 
 impl OpenedShard {

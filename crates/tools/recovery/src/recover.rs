@@ -40,19 +40,9 @@ const RAFT_STORAGE_CLASSES: [StorageClass; 2] = [StorageClass::Replicated, Stora
 ///
 /// # Errors
 /// If the data directory is in use, belongs to a standalone broker or was written by a newer release, or if the disk is damaged or lacks
-/// the metadata.
+/// the metadata, or if the broker has more directories than `data` and `further`.
 #[klamm_env::boxed]
-pub async fn recover(env: &Env, data: &Path, class: StorageClass) -> Result<Option<Repair>, RecoveryError> {
-    recover_directories(env, data, &[], class).await
-}
-
-/// Like [`recover`], for a broker with `further` data directories. It is not a stable interface.
-///
-/// # Errors
-/// As [`recover`], or if the broker has more directories.
-#[doc(hidden)]
-#[klamm_env::boxed]
-pub async fn recover_directories(
+pub async fn recover(
     env: &Env,
     data: &Path,
     further: &[PathBuf],

@@ -1,6 +1,6 @@
 //! A rolling upgrade of three brokers from a released binary, under idempotent and transactional load: forward, back, forward, and
 //! then the format level is raised. Before that, `klamm cluster upgrade` is refused while an old broker runs. After it, the old binary
-//! does not serve, and its attempt does no harm. Over S3, the put budget is turned on before that attempt.
+//! does not serve, and its attempt does no harm.
 
 use std::{
     io::{self, Read as _, Write as _},
@@ -94,12 +94,6 @@ fn upgrade(bench: &Bench, old: &Path, is_s3: bool, folder: &Folder, counts: &mut
         println!("  {}", raised.map_err(|why| Stop::Broken(format!("the level was not raised: {why}")))?);
         Ok(())
     })?;
-    // A cluster that is founded at level 3 or later has a put budget from the start.
-    let had_budget = format_levels(old)?.is_some_and(|levels| !levels.ends_with(['1', '2']));
-    if let Some(s3) = s3.as_ref().filter(|_| !had_budget) {
-        let (broker, bundles) = (&mut brokers[0], s3.bucket_folder().join("blob/bundles"));
-        loads.measure("put budget", || enable_bundles(broker, &bundles))?;
-    }
     let last = &mut brokers[BROKERS - 1];
     loads.measure("old binary too late", || {
         stop(last)?;
@@ -172,15 +166,6 @@ impl Loads<'_> {
         }
         idempotent.and(transactional)
     }
-}
-
-/// Sets the cluster's put interval, and waits until MinIO has the directory `bundles`.
-fn enable_bundles(broker: &mut Broker, bundles: &Path) -> Result<(), Stop> {
-    if bundles.exists() {
-        return Err(broker.wrong("wrote bundles before klamm.put.interval.ms was set"));
-    }
-    broker.output(&["config", "set", "klamm.put.interval.ms=20"])?;
-    wait_for(LIMIT, || bundles.exists().then_some(()))?.ok_or_else(|| broker.late("writes no bundles"))
 }
 
 /// SIGTERM.

@@ -137,8 +137,11 @@ async fn merge(store: &ShardStore) -> Option<()> {
     let before = batches(store, &inputs).await;
     let inputs: Vec<_> = inputs.into_iter().map(|info| info.id).collect();
     let requested = Merge { inputs, keep, rewrite: BTreeMap::new(), check: |_, _| true };
-    let merged =
-        if requested.inputs.is_empty() { None } else { store.segments.merge(&requested).await.ok()? };
+    let merged = if requested.inputs.is_empty() {
+        None
+    } else {
+        store.segments.merge(&requested, klamm_store::MergeKind::Copy).await.ok()?
+    };
     if let Some(merged) = &merged {
         assert_eq!(Ok(merged.id), requested.output());
         let after = batches(store, std::slice::from_ref(merged)).await;

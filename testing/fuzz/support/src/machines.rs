@@ -154,7 +154,6 @@ fn groups() -> Vec<klamm_group::Command> {
         committer,
         retention_ms,
         transaction: None,
-        keeps_write_order: false,
         offsets,
     };
     let transaction = |number| Transaction { producer: 9, number };
@@ -163,7 +162,6 @@ fn groups() -> Vec<klamm_group::Command> {
         committer: Committer::Member(1),
         retention_ms: None,
         transaction: Some(transaction(number)),
-        keeps_write_order: true,
         offsets: vec![offset("a", 0)],
     };
     let end = |number| Request::EndTransaction {

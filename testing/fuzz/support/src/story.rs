@@ -130,7 +130,12 @@ async fn write(until: Until) -> Vec<u8> {
                 rewrite: std::collections::BTreeMap::new(),
                 check,
             };
-            store.segments.merge(&merge).await.expect("they are trimmed").expect("batches are kept");
+            store
+                .segments
+                .merge(&merge, klamm_store::MergeKind::Copy)
+                .await
+                .expect("they are trimmed")
+                .expect("batches are kept");
             for id in inputs {
                 store.segments.delete(id).await.expect("it was replaced");
             }

@@ -1,4 +1,4 @@
-//! Reads and changes many topics with few requests, and validates changes without making them. Not a stable interface.
+//! Reads and changes many topics with few requests, and validates changes without making them.
 //!
 //! Contract: each call returns one outcome for each item, in the order of the items. It fails as a whole only if a request does.
 
@@ -17,8 +17,7 @@ pub(super) const TOPICS_PER_REQUEST_MAX: usize = 250;
 /// The most new partitions in a request with several topics. Kafka's controller refuses a request with about 10,000.
 const PARTITIONS_PER_REQUEST_MAX: usize = 4_000;
 
-/// Whether a request makes its changes. Not a stable interface.
-#[doc(hidden)]
+/// Whether a request makes its changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
     /// The broker only checks the changes.
@@ -134,13 +133,11 @@ fn next_batch<'a, T: BatchItem>(items: impl Iterator<Item = &'a T>) -> Vec<&'a T
 
 impl Client {
     /// Creates topics with distinct names. It does not wait until they can be used.
-    #[doc(hidden)]
     pub async fn create_topics(&self, topics: &[NewTopic], effect: Effect) -> Result<Vec<Result<()>>> {
         self.send_in_batches(topics, effect).await
     }
 
     /// Increases the numbers of partitions of distinct topics.
-    #[doc(hidden)]
     pub async fn grow_topics(&self, topics: &[(String, i32)], effect: Effect) -> Result<Vec<Result<()>>> {
         self.send_in_batches(topics, effect).await
     }

@@ -175,8 +175,7 @@ impl Client {
         self.describe_resource_configs(&ConfigResource::group(group)).await
     }
 
-    /// Calls `visit` with the configuration of each of these topics. Not a stable interface.
-    #[doc(hidden)]
+    /// Calls `visit` with the configuration of each of these topics.
     pub async fn visit_topic_configs(
         &self,
         names: &[String],
@@ -194,8 +193,7 @@ impl Client {
         Ok(())
     }
 
-    /// Changes the configurations of distinct topics, and returns the outcome of each. Not a stable interface.
-    #[doc(hidden)]
+    /// Changes the configurations of distinct topics, and returns the outcome of each.
     pub async fn alter_topic_configs(
         &self,
         topics: &[(String, Vec<ConfigChange>)],

@@ -14,30 +14,6 @@ use crate::{
 
 /// A member of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GroupMember {
-    /// The member's id.
-    pub id: String,
-    /// The member's `client.id`.
-    pub client: String,
-    /// The host from which the member connects.
-    pub host: String,
-    /// The partitions that are assigned to the member; empty if it is not a consumer, such as a Kafka Connect worker.
-    pub assigned: Vec<TopicPartition>,
-}
-
-/// The state and members of a group.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GroupDescription {
-    /// The group's state: Empty, Stable, PreparingRebalance, Dead, ….
-    pub state: String,
-    /// The name of the group's partition assignor.
-    pub assignor: String,
-    /// The group's members.
-    pub members: Vec<GroupMember>,
-}
-
-/// A member of a group: the fields of [`GroupMember`], plus its instance id and epoch.
-#[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemberDetails {
     /// The member's id.
@@ -57,7 +33,7 @@ pub struct MemberDetails {
     pub streams: Option<StreamsMember>,
 }
 
-/// The description of a group: the fields of [`GroupDescription`], plus its type and epoch.
+/// The state and members of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct GroupDetails {
@@ -79,21 +55,7 @@ pub struct GroupDetails {
 
 impl Client {
     /// Returns the state and members of a group of any type, or `None` if there is no such group.
-    pub async fn describe_group(&self, group: &str) -> Result<Option<GroupDescription>> {
-        let Some(GroupDetails { state, assignor, members, .. }) = self.group_details(group).await? else {
-            return Ok(None);
-        };
-        let member = |one: MemberDetails| GroupMember {
-            id: one.id,
-            client: one.client,
-            host: one.host,
-            assigned: one.assigned,
-        };
-        Ok(Some(GroupDescription { state, assignor, members: members.into_iter().map(member).collect() }))
-    }
-
-    /// Like [`Self::describe_group`], but also returns the group's type, the epochs and the instance ids.
-    pub async fn group_details(&self, group: &str) -> Result<Option<GroupDetails>> {
+    pub async fn describe_group(&self, group: &str) -> Result<Option<GroupDetails>> {
         if let Some(details) = self.describe_classic_group(group).await? {
             return Ok(Some(details));
         }

@@ -135,8 +135,7 @@ impl Client {
     }
 
     /// Returns the text that [`Producer::send_note`](crate::Producer::send_note) has committed; empty if there is none. With
-    /// `wants_stable`, it waits for open transactions. Not a stable interface.
-    #[doc(hidden)]
+    /// `wants_stable`, it waits for open transactions.
     pub async fn committed_note(
         &self,
         group: &str,

@@ -45,8 +45,7 @@ pub struct GroupOffset {
 }
 
 impl GroupOffset {
-    /// Returns the lag of a group at `offset` in a log with these offsets. Not a stable interface.
-    #[doc(hidden)]
+    /// Returns the lag of a group at `offset` in a log with these offsets.
     pub fn lag_in(offset: i64, log: &Range<i64>) -> i64 {
         (log.end - offset.max(log.start)).max(0)
     }
@@ -108,11 +107,10 @@ impl Client {
     }
 
     /// Returns the committed offset, or -1, of each partition that a classic, consumer or streams group reads. A group that subscribes
-    /// reads all partitions of the topics in which it has an offset or an assignment. Not a stable interface.
-    #[doc(hidden)]
+    /// reads all partitions of the topics in which it has an offset or an assignment.
     pub async fn group_positions(&self, group: &str) -> Result<BTreeMap<TopicPartition, i64>> {
         let mut positions = self.committed(group, None).await?;
-        let members = match Box::pin(self.group_details(group)).await {
+        let members = match Box::pin(self.describe_group(group)).await {
             // To describe a consumer or streams group takes rights on all its topics. Such a group subscribes.
             Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => Vec::new(),
             details => match details?
@@ -137,8 +135,7 @@ impl Client {
         Ok(positions)
     }
 
-    /// Returns the start and end offsets of partitions. With `only_committed`, the end is the last stable offset. Not a stable interface.
-    #[doc(hidden)]
+    /// Returns the start and end offsets of partitions. With `only_committed`, the end is the last stable offset.
     pub async fn log_ranges(
         &self,
         partitions: &[TopicPartition],
@@ -230,7 +227,7 @@ impl Client {
     /// Returns a group's type, or None if there is no such group. Fails if the group has members.
     #[klamm_env::boxed]
     async fn type_of_empty_group(&self, group: &str) -> Result<Option<GroupType>> {
-        let Some(details) = self.group_details(group).await? else { return Ok(None) };
+        let Some(details) = self.describe_group(group).await? else { return Ok(None) };
         let members = match details.members.len() {
             0 => return Ok(Some(details.group_type)),
             1 => "1 member".to_owned(),

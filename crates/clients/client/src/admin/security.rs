@@ -153,13 +153,7 @@ impl Client {
     }
 
     /// Changes quotas. A value of None removes the quota.
-    pub async fn alter_quotas(&self, owner: &QuotaOwner, changes: &[(Quota, Option<f64>)]) -> Result<()> {
-        self.change_quotas(owner, changes, Effect::Apply).await
-    }
-
-    /// Like [`Self::alter_quotas`], but can also validate the changes. Not a stable interface.
-    #[doc(hidden)]
-    pub async fn change_quotas(
+    pub async fn alter_quotas(
         &self,
         owner: &QuotaOwner,
         changes: &[(Quota, Option<f64>)],

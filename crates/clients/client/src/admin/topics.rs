@@ -86,7 +86,6 @@ impl Client {
     }
 
     /// Returns the topics among `names` that exist, and that the client is known to lack the right to delete.
-    #[doc(hidden)]
     pub async fn undeletable_topics(&self, names: &[String]) -> Result<Vec<String>> {
         const DELETE: i32 = 1 << 6;
         let topic =

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use super::*;
 use crate::handshake::{client_handshake, server_handshake};
+use crate::{frame::with_checksum, handshake::PROTOCOL_VERSIONS};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     time::timeout,
@@ -67,7 +68,9 @@ async fn server_disconnects_a_caller_that_never_reads() {
     let pair = Pair::new(Limits { silence_max, ..Limits::default() }).await;
     let env = Env::os();
     let mut raw = env.net.connect(&pair.two.address).await.expect("it listens");
-    client_handshake(&mut *raw, &member(1), 2, &*env.entropy, 1..=1).await.expect("it is a broker");
+    client_handshake(&mut *raw, &member(1), 2, &*env.entropy, PROTOCOL_VERSIONS)
+        .await
+        .expect("it is a broker");
     for call in 0..100_u64 {
         let request = crate::frame::RequestFrame {
             call,
@@ -75,13 +78,13 @@ async fn server_disconnects_a_caller_that_never_reads() {
             within_ms: 60_000,
             body: (4_u32 << 20).to_be_bytes().to_vec().into(),
         };
-        raw.write_all(&[request.head(), request.body.clone()].concat()).await.expect("it is taken");
+        raw.write_all(&with_checksum(&[request.head(), request.body].concat())).await.expect("it is taken");
     }
     // The server writes responses until the connection's buffers are full, and then disconnects. The test detects that when a further call
     // can't be written.
     for call in 100..u64::MAX {
         let request = crate::frame::RequestFrame { call, kind: ECHO, within_ms: 60_000, body: Bytes::new() };
-        if raw.write_all(&request.head()).await.is_err() {
+        if raw.write_all(&with_checksum(&request.head())).await.is_err() {
             break;
         }
         assert!(call < 200, "it is not cut off");
@@ -105,7 +108,7 @@ async fn caller_disconnects_from_a_stalled_server() {
     for size in [10, 60 << 20] {
         let accept = async {
             let mut connection = listener.accept().await.expect("it comes");
-            server_handshake(&mut *connection, &member(2), &*env.entropy, 1..=1)
+            server_handshake(&mut *connection, &member(2), &*env.entropy, PROTOCOL_VERSIONS)
                 .await
                 .expect("it is a broker");
             connection

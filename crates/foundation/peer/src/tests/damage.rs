@@ -3,7 +3,6 @@
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::*;
-use crate::{frame::RequestFrame, handshake::client_handshake};
 
 #[tokio::test]
 async fn a_damaged_call_is_not_handled() {
@@ -30,18 +29,4 @@ async fn a_damaged_call_is_not_handled() {
     let (result, ()) = tokio::join!(pair.peers.call(&through, ECHO, vec![7; 100].into(), LONG_TIMEOUT), flip);
     assert!(matches!(result, Err(PeerError::NoResponse(_))), "{result:?}");
     assert_eq!(pair.handler.started.load(SeqCst), 0);
-}
-
-#[tokio::test]
-async fn a_broker_of_version_1_is_served_without_checksums() {
-    let (pair, env) = (Pair::new(Limits::default()).await, Env::os());
-    let mut raw = env.net.connect(&pair.two.address).await.unwrap();
-    assert_eq!(client_handshake(&mut *raw, &member(1), 2, &*env.entropy, 1..=1).await, Ok(1));
-    for _ in 0..2 {
-        let request = RequestFrame { call: 5, kind: ECHO, within_ms: 60_000, body: "x".into() };
-        raw.write_all(&[request.head(), request.body].concat()).await.unwrap();
-        let mut response = [0; 18];
-        raw.read_exact(&mut response).await.unwrap();
-        assert_eq!(&response, b"\0\0\0\x0e\0\0\0\0\0\0\0\x05\0\0\0\0\x01x");
-    }
 }

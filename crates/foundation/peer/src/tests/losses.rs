@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use super::*;
 use crate::handshake::server_handshake;
+use crate::{frame::with_checksum, handshake::PROTOCOL_VERSIONS};
 use tokio::io::AsyncWriteExt as _;
 
 #[tokio::test]
@@ -55,13 +56,13 @@ async fn invalid_response_closes_the_connection() {
     ] {
         let respond = async {
             let mut connection = listener.accept().await.expect("it comes");
-            server_handshake(&mut *connection, &member(2), &*env.entropy, 1..=1)
+            server_handshake(&mut *connection, &member(2), &*env.entropy, PROTOCOL_VERSIONS)
                 .await
                 .expect("it is a broker");
             // Wait for the request to arrive.
-            let mut call = [0; 18];
+            let mut call = [0; 22];
             tokio::io::AsyncReadExt::read_exact(&mut connection, &mut call).await.expect("it comes");
-            connection.write_all(invalid_bytes).await.expect("it is taken");
+            connection.write_all(&with_checksum(invalid_bytes)).await.expect("it is taken");
             connection.shutdown().await.expect("it is closed");
         };
         let (error, ()) = tokio::join!(peers.call(&two, ECHO, Bytes::new(), LONG_TIMEOUT), respond);

@@ -9,10 +9,10 @@ use std::{
 
 use klamm_env::Connection;
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::*;
-use crate::{Response, frame::RequestFrame, handshake::server_handshake, stream::FrameWriter};
+use crate::{Response, frame::RequestFrame, stream::FrameWriter};
 
 /// A handler that records the bodies of submitted calls.
 #[derive(Clone, Default)]
@@ -49,21 +49,6 @@ async fn calls_are_submitted_in_the_order_of_sending() {
         assert!(call.is_ordered());
     }
     assert!(*recorder.0.lock() == bodies, "the bodies or their order differ");
-}
-
-#[tokio::test]
-async fn a_server_of_version_1_is_not_ordered() {
-    let env = Env::os();
-    let listener = env.net.listen("127.0.0.1:0").await.unwrap();
-    let two = PeerAddress { id: 2, address: listener.local_address().unwrap().to_string() };
-    let peers = Peers::new(env.clone(), member_with_long_timeouts(1));
-    let mut call = peers.send(&two, ECHO, Vec::new(), LONG_TIMEOUT).await.unwrap();
-    let mut connection = listener.accept().await.unwrap();
-    server_handshake(&mut *connection, &member_with_long_timeouts(2), &*env.entropy, 1..=1).await.unwrap();
-    connection.read_exact(&mut [0; 18]).await.unwrap();
-    connection.write_all(b"\0\0\0\x09\0\0\0\0\0\0\0\x01\0").await.unwrap();
-    assert_eq!(call.response().await, Ok(Bytes::new()));
-    assert!(!call.is_ordered());
 }
 
 /// A fake connection that records the memory addresses of the slices in each write.
@@ -117,7 +102,7 @@ impl Connection for RecordingConnection {
 async fn frames_share_one_write_and_their_bodies_are_not_copied() {
     let writes = RecordingConnection::default();
     let connection: Box<dyn Connection> = Box::new(writes.clone());
-    let mut writer = FrameWriter::new(tokio::io::split(connection).1, LONG_TIMEOUT, 2);
+    let mut writer = FrameWriter::new(tokio::io::split(connection).1, LONG_TIMEOUT);
     let request = RequestFrame { call: 1, kind: ECHO, within_ms: 1, body: vec![7; 16 << 10].into() };
     for _ in 0..10 {
         writer.put(&request.head(), std::slice::from_ref(&request.body)).await.unwrap();

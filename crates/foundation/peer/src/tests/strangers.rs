@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use super::*;
 use crate::handshake::client_handshake;
+use crate::{frame::with_checksum, handshake::PROTOCOL_VERSIONS};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 async fn refusal(me: Member, to: &PeerAddress) -> String {
@@ -57,7 +58,7 @@ async fn raw_exchange(pair: &Pair, bytes: &[u8]) -> Vec<u8> {
 async fn garbage_before_the_handshake_does_no_harm() {
     let pair = Pair::new(Limits { connect_max: Duration::from_millis(700), ..Limits::default() }).await;
     let mut hello = [&b"KLPR\0\x08\0\x09\0\0\0\x01\0\0\0\x02"[..], &[5; 32]].concat();
-    let message = "it speaks versions 8 to 9, this broker 1 to 4; upgrade the older one";
+    let message = "it speaks versions 8 to 9, this broker 3 to 4; upgrade the older one";
     assert_eq!(raw_exchange(&pair, &hello).await, [&[0, 68], message.as_bytes()].concat());
     for bytes in [&b""[..], b"GET / HTTP/1.1\r\n\r\n", &hello[..20], &[0xff; 1000]] {
         assert_eq!(raw_exchange(&pair, bytes).await, b"", "{bytes:?}");
@@ -76,13 +77,29 @@ async fn garbage_before_the_handshake_does_no_harm() {
 }
 
 #[tokio::test]
+async fn a_server_without_a_common_version_is_recognized() {
+    let env = Env::os();
+    let listener = env.net.listen("127.0.0.1:0").await.expect("a port is free");
+    let two = PeerAddress { id: 2, address: listener.local_address().expect("it has one").to_string() };
+    let refuse = async {
+        let mut connection = listener.accept().await.expect("it comes");
+        crate::handshake::server_handshake(&mut *connection, &member(2), &*env.entropy, 1..=2).await
+    };
+    let peers = Peers::new(env.clone(), member_with_long_timeouts(1));
+    let (called, refused) = tokio::join!(peers.call(&two, ECHO, Bytes::new(), LONG_TIMEOUT), refuse);
+    assert!(refused.is_err() && called.is_err_and(|error| error.is_incompatible_release()));
+}
+
+#[tokio::test]
 async fn garbage_after_the_handshake_ends_the_connection() {
     let pair = Pair::new(Limits::default()).await;
     let env = Env::os();
     for bytes in [&b"\xff\xff\xff\xff"[..], b"\0\0\0\x01x", b"\0\0\0\x0e\0\0\0", b"GET / HTTP/1.1\r\n\r\n"] {
         let mut raw = env.net.connect(&pair.two.address).await.expect("it listens");
-        client_handshake(&mut *raw, &member(1), 2, &*env.entropy, 1..=1).await.expect("it is a broker");
-        raw.write_all(bytes).await.expect("it is taken");
+        client_handshake(&mut *raw, &member(1), 2, &*env.entropy, PROTOCOL_VERSIONS)
+            .await
+            .expect("it is a broker");
+        raw.write_all(&with_checksum(bytes)).await.expect("it is taken");
         raw.shutdown().await.expect("it is closed");
         let mut response = Vec::new();
         let _ = raw.read_to_end(&mut response).await;

@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const POLLS_PER_REPORT: u64 = 10;
 
 /// The notice that balancing pins shards. The controller can't distinguish this command from an operator's own reassignment.
-const PINNING_NOTICE: &str = "from format level 2 on, durable shards that get partitions are pinned, and do not move for load or to new brokers; \
+const PINNING_NOTICE: &str = "durable shards that get partitions are pinned, and do not move for load or to new brokers; \
     a pin ends when its broker restarts or is drained (docs/operate/clusters.md)";
 
 /// The id of the leader of each partition.
@@ -95,7 +95,6 @@ pub(super) async fn run(client: &Client, args: &BalanceArgs) -> Result<(), CliEr
     let preview = placement(client, PlacementAction::Preview).await?.unwrap_or_default();
     let moves_partitions = balance_partitions(client, args, stays_uneven(&preview.disks)).await?;
     if preview.disks.is_empty() {
-        preview.level_too_low.into_iter().for_each(print_stderr);
         return Ok(());
     }
     if moves_partitions && args.no_wait && !args.dry_run {

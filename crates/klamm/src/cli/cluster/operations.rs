@@ -121,8 +121,7 @@ pub(super) async fn list_disks(client: &Client, args: &OutputArgs) -> Result<(),
     let response =
         placement(client, PlacementAction::Describe).await?.ok_or_else(|| CliError::failed(UNSUPPORTED))?;
     if response.disks.is_empty() {
-        let no_replicas = || "this cluster does not replicate to its brokers' disks".to_owned();
-        return Err(CliError::failed(response.level_too_low.unwrap_or_else(no_replicas)));
+        return Err(CliError::failed("this cluster does not replicate to its brokers' disks"));
     }
     disk_table(&response.disks).print(args)
 }

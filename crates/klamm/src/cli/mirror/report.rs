@@ -2,7 +2,7 @@
 //!
 //! Contract: the source cluster controls names and messages, so their control characters never reach a terminal.
 
-use klamm_mirror_api::{DEFAULT_NAME, Difference, Discrepancy, Plan, Promotion, Verification};
+use klamm_api::mirror::{DEFAULT_NAME, Difference, Discrepancy, Plan, Promotion, Verification};
 use serde_json::json;
 
 use crate::cli::{
@@ -159,7 +159,7 @@ pub(super) fn advice_after_stop(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use klamm_mirror_api::Gap;
+    use klamm_api::mirror::Gap;
 
     use super::*;
 

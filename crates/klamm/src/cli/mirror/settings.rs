@@ -12,7 +12,7 @@ use clap::{
     builder::{PossibleValuesParser, TypedValueParser as _},
 };
 use klamm::Env;
-use klamm_mirror_api::{AWS_MSK_IAM, Part, Registry, Sasl, Secret, Settings, Source, Tls};
+use klamm_api::mirror::{AWS_MSK_IAM, Part, Registry, Sasl, Secret, Settings, Source, Tls};
 
 use crate::cli::{
     CliError, InvalidValue, client_file, remote::addresses, say::print_stderr, text,

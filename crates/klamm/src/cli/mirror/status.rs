@@ -3,7 +3,7 @@
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
 use klamm::Env;
-use klamm_mirror_api::{MirrorClient, MirrorState, MirrorStatus, TopicState};
+use klamm_api::mirror::{MirrorClient, MirrorState, MirrorStatus, TopicState};
 use serde_json::json;
 
 use super::report::{advice_after_stop, command_hint, count, labeled_lines, printable, table};

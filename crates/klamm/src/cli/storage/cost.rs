@@ -12,7 +12,7 @@ use klamm::{
     Config, Env,
     config::Kind,
     storage::{
-        cost::{BYTES_MAX, Costs, Load, Part, Step, measure_with},
+        cost::{BYTES_MAX, Costs, Load, Part, Step, measure},
         prices::PRICES,
     },
 };
@@ -89,7 +89,7 @@ pub(super) async fn run(args: CostArgs) -> Result<(), CliError> {
     let (stop, stopped) = oneshot::channel::<()>();
     let mut stop = Some(stop);
     let stopped = async { drop(stopped.await) };
-    let mut measured = pin!(measure_with(&load, journal, &env, |step| progress.report(&step), stopped));
+    let mut measured = pin!(measure(&load, journal, &env, |step| progress.report(&step), stopped));
     let costs = loop {
         tokio::select! { biased;
             _ = signals.next() => {

@@ -2,7 +2,7 @@
 
 use clap::{ArgGroup, Args};
 use klamm::config::Kind;
-use klamm_access_api::{AccessClient, Team};
+use klamm_api::access::{AccessClient, Team};
 use serde_json::{Value, json};
 
 use crate::cli::{

@@ -20,7 +20,6 @@ use crate::{
 
 /// The resource type of a group in DescribeConfigs and IncrementalAlterConfigs.
 const GROUP: i8 = 32;
-const LEVEL_1: &str = "-c klamm.format.level.initial=1";
 
 /// Returns the start offset and the lag of `workers` in each partition of its only topic, from whichever broker coordinates the group.
 fn positions(brokers: &[Broker]) -> Vec<(i64, i64)> {
@@ -96,14 +95,12 @@ fn a_restored_share_group_delivers_only_unfinished_records() {
 }
 
 #[test]
-fn a_target_that_cannot_accept_share_groups_is_rejected_before_any_change() {
+fn a_target_with_a_share_group_is_not_empty() {
     let fixture = BackupFixture::new();
-    let (source, target) = (fixture.broker("source", ""), fixture.broker("target", LEVEL_1));
+    let source = fixture.broker("source", "");
     let _worker = Worker::half_done(&source);
     fixture.back_up(&source);
     let restore = format!("klamm restore {}", fixture.archive);
-    fails(&target, &restore, &["share groups needs format level 2", "klamm cluster upgrade"]);
-    target.run("klamm topic create still-open");
 
     let used = in_memory();
     drop(Worker::half_done(&used));
@@ -150,10 +147,6 @@ fn a_consumer_group_keeps_its_offsets_and_its_configuration() {
     assert_eq!(committed(slice::from_ref(&target), "billing"), (7, -1, "page 2".to_owned()));
     assert_eq!(configured(&target, "billing", key), "50000");
     assert_eq!(configured(&target, "absent", "share.auto.offset.reset"), "earliest");
-
-    let old = fixture.broker("old", LEVEL_1);
-    assert_noted(&fixture.restore(&old, ""), "the configuration of group \"billing\" is not restored");
-    assert_eq!(committed(slice::from_ref(&old), "billing").0, 7);
 }
 
 #[test]

@@ -79,10 +79,9 @@ async fn a_restore_needs_an_unused_registry_and_can_resume() {
     source.run("klamm topic create numbers -p 1 && seq 3 | klamm produce numbers -q");
     fixture.back_up(&source);
     let restore = format!("klamm restore {}", fixture.archive);
-    let (used, old) = (in_memory(), fixture.broker("old", "-c klamm.format.level.initial=1"));
+    let used = in_memory();
     register(&used, "mine", "AVRO", r#""string""#).await;
     fails(&used, &restore, &["not empty", "schema registry"]);
-    fails(&old, &restore, &["schemas needs format level 2"]);
 
     // A topic's directory has a hexadecimal name, which sorts before `registry`.
     let (target, parts) = (in_memory(), fixture.files("parts"));

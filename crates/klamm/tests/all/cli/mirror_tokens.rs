@@ -195,8 +195,6 @@ fn mirror_renews_tokens_at_an_allowed_endpoint() {
             file.display()
         )
     };
-    let error = start_target("klamm.format.level.initial=2").run_err(&start(&url));
-    assert!(error.contains("needs format level 3"), "{error}");
     let target = start_target(&format!("klamm.mirror.allowed.token.urls={url}"));
     let error = target.run_err(&start(&format!("{url}/other")));
     assert!(error.contains("klamm.mirror.allowed.token.urls") && endpoint.logins().is_empty(), "{error}");

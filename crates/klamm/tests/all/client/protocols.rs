@@ -50,7 +50,7 @@ async fn a_partition_is_committed_before_it_moves() {
         seen.extend(read(&mut other, 1).await);
         assert_eq!(seen, [(0, 1), (1, 1)].into());
 
-        let details = client.group_details(GROUP).await.unwrap().unwrap();
+        let details = client.describe_group(GROUP).await.unwrap().unwrap();
         assert_eq!((details.group_type, details.members.len()), (GroupType::Consumer, 2));
         other.leave().await.unwrap();
         wait_for_assignment(&mut one, 2).await;
@@ -73,7 +73,7 @@ async fn a_static_member_stays_in_the_group_after_leaving() {
                 .expect("it gets its partitions");
             ids.insert(incarnation.metadata().member);
             incarnation.leave().await.unwrap();
-            let members = client.group_details(GROUP).await.unwrap().unwrap().members;
+            let members = client.describe_group(GROUP).await.unwrap().unwrap().members;
             let instances: Vec<_> = members.iter().map(|one| one.instance.as_deref()).collect();
             assert_eq!(instances, [Some("host-1")], "{protocol:?}");
         }

@@ -98,7 +98,7 @@ async fn closing_releases_the_acquired_records() {
     let mut one = worker(&client, 3);
     let jobs = acquire(&mut one, 3).await;
     assert_eq!(deliveries(&jobs), [(0, 1), (1, 1), (2, 1)]);
-    let details = client.group_details(GROUP).await.unwrap().unwrap();
+    let details = client.describe_group(GROUP).await.unwrap().unwrap();
     assert_eq!((details.group_type, &*details.members[0].id), (GroupType::Share, one.member_id()));
     one.acknowledge(&jobs[1], Acknowledgement::Accept);
     one.close().await.unwrap().check().unwrap();

@@ -14,9 +14,9 @@ const REGISTER: &str = "POST /subjects/orders-value/versions";
 const BODY_BYTES_MAX: usize = 4 << 20;
 
 #[test]
-fn dedicated_port_serves_the_registry_from_format_level_2() {
+fn dedicated_port_serves_the_registry() {
     let site = Site::new();
-    let broker = site.launch(1, "--registry", &["--http", "", "-c", "klamm.format.level.initial=1"]).ready();
+    let broker = site.launch(1, "--registry", &["--http", ""]).ready();
     let order = schema(&["price"]);
     for probe in ["/livez", "/startupz"] {
         assert_eq!(get(&broker.http, probe).text, "ok\n");
@@ -26,10 +26,6 @@ fn dedicated_port_serves_the_registry_from_format_level_2() {
     }
 
     assert_eq!(get(&broker.http, "/subjects").ok(), json!([]));
-    let refused = call(&broker.http, REGISTER, &order).unwrap();
-    assert_ne!(refused.status, 200);
-    refused.check_error(refused.status, "needs format level 2, and the cluster is at 1");
-    broker.run("klamm cluster upgrade");
     let id = call(&broker.http, REGISTER, &order).unwrap().ok()["id"].clone();
     let (status, found) =
         call_by_kafka(&broker, None, ("GET", "/subjects/orders-value/versions/1"), &Value::Null).unwrap();

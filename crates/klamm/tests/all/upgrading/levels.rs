@@ -5,10 +5,8 @@ use std::fs;
 use klamm_testing::{Broker, Launched};
 use serde_json::{Value, json};
 
-use super::{AT_LEVEL_1, Site, UP_TO_LEVEL_1, wait_for_text};
+use super::{AT_PREVIOUS_LEVEL, Site, UP_TO_PREVIOUS_LEVEL, wait_for_text};
 use crate::common::stores::consume_numbers;
-
-const CREATE_GATED: &str = "klamm topic create gated -c klamm.validate.compressed=false";
 
 /// Runs `klamm cluster upgrade`, which must succeed, and returns its JSON output.
 fn upgrade(broker: &Broker, flags: &str) -> Value {
@@ -30,106 +28,73 @@ fn new_cluster_starts_at_the_newest_level() {
     let site = Site::new("");
     let broker = site.start(1, "");
     let brokers =
-        json!([{"broker": 1, "address": broker.address, "state": "live", "min_level": 1, "max_level": 5}]);
+        json!([{"broker": 1, "address": broker.address, "state": "live", "min_level": 4, "max_level": 5}]);
     let expected = json!({"result": "unchanged", "level": 5, "previous_level": 5, "target_level": 5, "brokers": brokers});
     assert_eq!(upgrade(&broker, ""), expected);
     assert_eq!(format(&site, 1), "klamm data format 6\n");
-    broker.run(CREATE_GATED);
 }
 
 #[test]
 fn single_broker_can_be_downgraded_until_the_level_is_raised() {
     let site = Site::new("");
-    site.start(1, AT_LEVEL_1).run("seq 1 3 | klamm produce numbers -q");
+    site.start(1, AT_PREVIOUS_LEVEL).run("seq 1 3 | klamm produce numbers -q");
 
     let secured = Site::new("-c authorization=acls");
-    drop(secured.start(1, AT_LEVEL_1));
+    drop(secured.start(1, AT_PREVIOUS_LEVEL));
     let broker = secured.start(1, "");
     let output = broker.run("! klamm cluster upgrade 2>&1");
     assert!(output.contains("CLUSTER_AUTHORIZATION_FAILED"), "{output}");
     drop(broker);
 
     let broker = site.start(1, "");
-    assert_eq!(outcome(&broker, "--dry-run"), json!(["possible", 1]));
-    let output = broker.run(&format!("! {CREATE_GATED} 2>&1"));
-    assert!(
-        output.contains("needs format level 2") && output.contains("`klamm cluster upgrade`"),
-        "{output}"
-    );
-    assert_eq!(format(&site, 1), "klamm data format 2\n");
+    assert_eq!(outcome(&broker, "--dry-run"), json!(["possible", 4]));
+    let output = broker.run("! klamm cluster upgrade --level 3 2>&1");
+    assert!(output.contains("can't be lowered"), "{output}");
+    assert_eq!(format(&site, 1), "klamm data format 5\n");
     drop(broker);
 
-    let broker = site.start(1, UP_TO_LEVEL_1);
+    let broker = site.start(1, UP_TO_PREVIOUS_LEVEL);
     let output = broker.run("! klamm cluster upgrade 2>&1");
-    assert!(output.contains("broker 1 supports up to level 1"), "{output}");
+    assert!(output.contains("broker 1 supports up to level 4"), "{output}");
     drop(broker);
 
     let broker = site.start(1, "");
     assert_eq!(outcome(&broker, ""), json!(["raised", 5]));
     wait_for_text("feature changed feature=klamm.format.level version=5 principal=", || site.log(1));
     wait_for_text("klamm data format 6", || format(&site, 1));
-    broker.run(CREATE_GATED);
     drop(broker);
 
-    site.check_start_fails_on_newer_data(1, UP_TO_LEVEL_1);
-    let broker = site.start(1, AT_LEVEL_1);
+    site.check_start_fails_on_newer_data(1, UP_TO_PREVIOUS_LEVEL);
+    let broker = site.start(1, AT_PREVIOUS_LEVEL);
     assert_eq!(outcome(&broker, ""), json!(["unchanged", 5]));
     assert_eq!(consume_numbers(&broker), [1, 2, 3]);
 }
 
 #[test]
-fn a_cluster_stays_at_level_2_until_it_is_raised_again() {
-    /// Flags that make a broker register with support for format levels up to 2, as a broker of release 0.1.2 does.
-    const UP_TO_LEVEL_2: &str = "-c klamm.format.level.max=2";
-    const ADD_MEMBER: &str = "klamm role add billing User:alice";
-
-    let site = Site::new("-c authorization=acls -c super.users=User:ANONYMOUS");
-    let broker = site.start(1, AT_LEVEL_1);
-    assert_eq!(outcome(&broker, "--level 1"), json!(["unchanged", 1]));
-    assert_eq!(outcome(&broker, "--level 2"), json!(["raised", 2]));
-    wait_for_text("klamm data format 3", || format(&site, 1));
-    broker.run(CREATE_GATED);
-    let output = broker.run(&format!("! {ADD_MEMBER} 2>&1"));
-    assert!(output.contains("needs format level 3, and the cluster is at 2"), "{output}");
-    let output = broker.run("! klamm cluster upgrade --level 1 2>&1");
-    assert!(output.contains("can't be lowered"), "{output}");
-    drop(broker);
-
-    let broker = site.start(1, UP_TO_LEVEL_2);
-    let output = broker.run("! klamm cluster upgrade 2>&1");
-    assert!(output.contains("broker 1 supports up to level 2"), "{output}");
-    drop(broker);
-
-    let broker = site.start(1, "");
-    assert_eq!(format(&site, 1), "klamm data format 3\n");
-    assert_eq!(outcome(&broker, ""), json!(["raised", 5]));
-    wait_for_text("klamm data format 6", || format(&site, 1));
-    broker.run(ADD_MEMBER);
-    drop(broker);
-    site.check_start_fails_on_newer_data(1, UP_TO_LEVEL_2);
-}
-
-#[test]
 fn old_broker_blocks_the_raise_even_while_it_is_down() {
     let site = Site::replicated(3);
-    let launched = [site.launch(1, AT_LEVEL_1), site.launch(2, AT_LEVEL_1), site.launch(3, UP_TO_LEVEL_1)];
+    let launched = [
+        site.launch(1, AT_PREVIOUS_LEVEL),
+        site.launch(2, AT_PREVIOUS_LEVEL),
+        site.launch(3, UP_TO_PREVIOUS_LEVEL),
+    ];
     let [one, two, old] = launched.map(Launched::ready);
     one.run("klamm topic create numbers -p 3 && seq 1 30 | klamm produce numbers -q");
     // Retry the command, because it fails with an unrelated error if the controller changes while it runs.
     let attempt = || two.run("klamm cluster upgrade 2>&1 || true");
-    wait_for_text("broker 3 supports up to level 1", attempt);
+    wait_for_text("broker 3 supports up to level 4", attempt);
     drop(old);
-    wait_for_text("broker 3 is fenced and supports up to level 1", attempt);
-    assert_eq!([1, 2, 3].map(|id| format(&site, id)), ["klamm data format 2\n"; 3]);
+    wait_for_text("broker 3 is fenced and supports up to level 4", attempt);
+    assert_eq!([1, 2, 3].map(|id| format(&site, id)), ["klamm data format 5\n"; 3]);
 
     let three = site.start(3, "");
-    wait_for_text("can be raised from 1 to 5", || two.run("klamm cluster upgrade --dry-run 2>&1 || true"));
+    wait_for_text("can be raised from 4 to 5", || two.run("klamm cluster upgrade --dry-run 2>&1 || true"));
     wait_for_text("at format level 5", attempt);
     for id in 1..=3 {
         wait_for_text("klamm data format 6", || format(&site, id));
     }
     three.stop();
-    site.check_start_fails_on_newer_data(3, UP_TO_LEVEL_1);
+    site.check_start_fails_on_newer_data(3, UP_TO_PREVIOUS_LEVEL);
     let mut numbers = consume_numbers(&site.start(3, ""));
     numbers.dedup();
     assert_eq!(numbers, (1..=30).collect::<Vec<u32>>());

@@ -11,7 +11,7 @@ use klamm_store::{
 };
 use klamm_testing::{not_run, servers::environment};
 
-use super::{AT_LEVEL_1, Site, UP_TO_LEVEL_1, files, wait_for_text};
+use super::{AT_PREVIOUS_LEVEL, Site, UP_TO_PREVIOUS_LEVEL, files, wait_for_text};
 use crate::common::stores::{Servers, consume_numbers};
 
 const FIRST_FILE: &str = "journal/00000000000000000000.log";
@@ -129,12 +129,12 @@ fn follower_stops_on_newer_data_in_an_object_store() {
         Err(reason) => return not_run(&format!("newer data in S3: {reason}")),
     };
     site.flags = format!("--store {url}");
-    let controller = site.start(1, AT_LEVEL_1);
-    drop(site.start(2, UP_TO_LEVEL_1));
+    let controller = site.start(1, AT_PREVIOUS_LEVEL);
+    drop(site.start(2, UP_TO_PREVIOUS_LEVEL));
     wait_for_text("broker 2 is fenced", || controller.run("! klamm cluster upgrade 2>&1"));
     let output = controller.run("klamm cluster upgrade --unregister 2");
-    assert!(output.contains("raised from 1 to 5"), "{output}");
-    site.check_start_fails_on_newer_data(2, UP_TO_LEVEL_1);
+    assert!(output.contains("raised from 4 to 5"), "{output}");
+    site.check_start_fails_on_newer_data(2, UP_TO_PREVIOUS_LEVEL);
 
     let follower = site.start(3, "");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

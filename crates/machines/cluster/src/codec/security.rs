@@ -3,14 +3,14 @@
 use std::num::NonZeroU32;
 
 use klamm_machine::{Codec, Corrupt, Format, PayloadReader, PayloadWriter, codec};
-use klamm_model::{FormatLevel, StorageClass};
+use klamm_model::StorageClass;
 use klamm_security::{
     Acl, Credential, DelegationToken, Mechanism, Membership, Named, Operation, Pattern, Permission, Quota,
     QuotaOwner, Rate, ResourceType, session::SessionId,
 };
 
 use super::ClusterFormat;
-use crate::{Caps, Revocations, SecurityChange};
+use crate::{Caps, SecurityChange};
 
 /// The first byte of a [`QuotaOwner`] that is an IP address. Any other owner starts with the tag of its user.
 const IP_QUOTA_OWNER_TAG: u8 = 3;
@@ -35,15 +35,10 @@ codec! {
         6 => SetToken(token),
         7 => RemoveToken(id),
         8 => RenewToken { id, expires_ms },
-        #[level(FormatLevel::ROLES)]
         9 => AddMember(membership),
-        #[level(FormatLevel::ROLES)]
         10 => RemoveMember(membership),
-        #[level(FormatLevel::SHARED_SESSIONS)]
         11 => EndSession { user, id, expired_before_ms },
-        #[level(Revocations::LEVEL)]
         12 => Revoke { principal, at_ms },
-        #[level(FormatLevel::TEAM_CAPS)]
         13 => SetCaps { team, caps },
     } else Corrupt::Unknown("an unknown change of security");
 

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use klamm_machine::Machine;
-use klamm_model::{
-    BrokerId, Epoch, FormatLevel, PartitionId, Replica, ShardId, StorageClass, TopicId, TopicName,
-};
+use klamm_model::{BrokerId, Epoch, PartitionId, Replica, ShardId, StorageClass, TopicId, TopicName};
 
 use super::{Harness, alter};
 use crate::{
@@ -63,7 +61,6 @@ fn check_snapshot(harness: &Harness) {
 /// Creates a cluster of three brokers in which [`TOPIC`] has replication factor 1, and one partition on each broker.
 fn with_single_replica_topic() -> Harness {
     let mut harness = Harness::initialized();
-    harness.submit(Command::RaiseFormatLevel(FormatLevel::REPLICATION_FACTORS));
     harness.submit(Command::EnsureShards(CLASS, 1));
     for broker in 1..=3 {
         harness.join(broker);
@@ -99,19 +96,6 @@ fn default_topics_do_not_use_homed_shards() {
     }
     assert_eq!(harness.0.shards_in(SINGLE_REPLICA_POOL).last(), Some(homed(1, 4)));
     check_snapshot(&harness);
-}
-
-#[test]
-fn nothing_is_homed_at_the_first_format_level() {
-    let mut harness = Harness::initialized();
-    harness.submit(Command::EnsureShards(CLASS, 1));
-    harness.join(1);
-    harness.create("a", 1, 1, CLASS);
-    let before = harness.0.clone();
-    harness.submit(Command::EnsureHomedShard(SINGLE_REPLICA_POOL, 1));
-    let change = (REPLICATION_FACTOR.to_owned(), ConfigChange::Set("1".to_owned()));
-    assert!(alter(&mut harness, ConfigsChange::Incremental(vec![change])).0.is_err());
-    assert_eq!(harness.0, before);
 }
 
 #[test]

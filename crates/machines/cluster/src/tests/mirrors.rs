@@ -21,12 +21,6 @@ fn settings() -> MirrorChange {
 }
 
 #[test]
-fn mirrors_require_their_format_level() {
-    let reply = Harness::initialized().submit(Command::Mirror("m".to_owned(), settings()));
-    assert!(matches!(reply, Reply::LevelTooLow(_)), "{reply:?}");
-}
-
-#[test]
 fn a_topic_is_read_only_until_its_promotion_which_is_final() {
     let mut harness = Harness::with_three_shards();
     let topic = harness.0.topic(TopicId([1; 16])).unwrap().clone();

@@ -1,12 +1,9 @@
 //! Tests of the dynamic configurations of brokers, groups and features.
 
 use klamm_machine::Machine as _;
-use klamm_model::FormatLevel;
 
 use super::Harness;
-use crate::{
-    Cluster, Command, ConfigChange, ConfigError, ConfigOwner, ConfigsChange, Reply, topic_config::Configs,
-};
+use crate::{Cluster, Command, ConfigChange, ConfigOwner, ConfigsChange, Reply, topic_config::Configs};
 
 #[test]
 fn brokers_are_configured() {
@@ -31,21 +28,12 @@ fn brokers_are_configured() {
 }
 
 #[test]
-fn a_group_configuration_requires_its_format_level() {
+fn a_group_configuration_survives_a_snapshot() {
     let mut harness = Harness::initialized();
     let owner = ConfigOwner::Group("billing".to_owned());
     let configs = Configs::from([("a".to_owned(), "1".to_owned())]);
     let configure =
         || Command::Configure { owner: owner.clone(), change: ConfigsChange::Replace(configs.clone()) };
-    let expected = "a group configuration needs format level 2, and the cluster is at 1; upgrade all brokers, then run \
-               `klamm cluster upgrade`";
-    let Reply::Configured(Err(ConfigError::Invalid(error))) = harness.submit(configure()) else {
-        panic!("the change was not rejected as invalid")
-    };
-    assert_eq!(error.to_string(), expected);
-    assert!(harness.0.configs_of(&owner).is_empty());
-
-    harness.submit(Command::RaiseFormatLevel(FormatLevel::CONSUMER_GROUPS));
     assert_eq!(harness.submit(configure()), Reply::Configured(Ok(())));
     let mut restored = Cluster::default();
     harness.0.snapshot().into_iter().for_each(|(key, value)| restored.restore(key, value).unwrap());

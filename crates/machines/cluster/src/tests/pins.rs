@@ -76,16 +76,6 @@ fn a_pin_lasts_until_its_broker_leaves() {
 }
 
 #[test]
-fn nothing_is_pinned_at_the_first_format_level() {
-    let mut harness = Harness::initialized();
-    harness.join(1);
-    harness.create("a", 1, 1, StorageClass::Disk);
-    let before = harness.0.clone();
-    harness.submit(Command::PinShards(vec![(ShardId(1), 1)]));
-    assert_eq!(harness.0, before);
-}
-
-#[test]
 fn replicas_keep_the_order_of_their_reassignment() {
     let partition = PartitionId { topic: TopicId([1; 16]), index: 0 };
     let ordered = |cluster: &Cluster| {
@@ -103,9 +93,4 @@ fn replicas_keep_the_order_of_their_reassignment() {
     harness.submit(Command::DeleteTopic(partition.topic));
     harness.submit(order());
     assert_eq!(ordered(&harness.0), [1, 2, 3, 4], "the topic is gone");
-
-    let mut harness = Harness::initialized();
-    harness.create("a", 1, 1, StorageClass::Disk);
-    harness.submit(order());
-    assert_eq!(ordered(&harness.0), [1, 2, 3, 4], "the first format level has no such record");
 }

@@ -1,7 +1,6 @@
 //! Tests that ACLs, credentials, quotas, roles and ended sessions survive in records and snapshots.
 
 use klamm_machine::Machine as _;
-use klamm_model::FormatLevel;
 use klamm_security::{
     Acl, Credential, Mechanism, Membership, Named, Operation, Pattern, Permission, Quota, QuotaOwner, Rate,
     ResourceType, session::SessionId,
@@ -67,7 +66,7 @@ fn the_first_user_is_created_only_once() {
 }
 
 #[test]
-fn roles_and_ended_sessions_need_level_3_and_survive_snapshots() {
+fn roles_and_ended_sessions_survive_snapshots() {
     let member = |member| Membership::new("billing", member).unwrap();
     let id = SessionId { issued_ms: 5, nonce: 6 };
     let changes = vec![
@@ -77,14 +76,6 @@ fn roles_and_ended_sessions_need_level_3_and_survive_snapshots() {
         SecurityChange::EndSession { user: "User:a".to_owned(), id, expired_before_ms: 0 },
     ];
     let mut harness = Harness::initialized();
-    harness.submit(Command::RaiseFormatLevel(FormatLevel(2)));
-    for change in &changes {
-        assert!(matches!(
-            harness.submit(Command::AlterSecurity(vec![change.clone()])),
-            Reply::LevelTooLow(_)
-        ));
-    }
-    harness.submit(Command::RaiseFormatLevel(FormatLevel::ROLES));
     assert_eq!(harness.submit(Command::AlterSecurity(changes)), Reply::Done);
     let mut restored = Cluster::default();
     harness.0.snapshot().into_iter().for_each(|(key, value)| restored.restore(key, value).unwrap());
@@ -94,13 +85,10 @@ fn roles_and_ended_sessions_need_level_3_and_survive_snapshots() {
 }
 
 #[test]
-fn a_revocation_needs_level_4_and_a_snapshot_keeps_the_later_password() {
+fn a_snapshot_keeps_a_password_that_follows_a_revocation() {
     let revoke =
         || Command::AlterSecurity(vec![SecurityChange::Revoke { principal: "User:u".to_owned(), at_ms: 7 }]);
     let mut harness = Harness::initialized();
-    harness.submit(Command::RaiseFormatLevel(FormatLevel(3)));
-    assert!(matches!(harness.submit(revoke()), Reply::LevelTooLow(_)));
-    harness.submit(Command::RaiseFormatLevel(FormatLevel(4)));
     harness.submit(Command::AlterSecurity(vec![password("u", "1")]));
     assert_eq!(harness.submit(revoke()), Reply::Done);
     harness.submit(Command::AddFirstUser(vec![password("u", "1")]));

@@ -1,9 +1,9 @@
-//! The persisted form of consumer groups, in records and snapshots (format level 2). Partitions are listed by topic.
+//! The persisted form of consumer groups, in records and snapshots. Partitions are listed by topic.
 
 use std::sync::Arc;
 
 use klamm_machine::{Codec, Corrupt, Format as _, PayloadReader, PayloadWriter, codec};
-use klamm_model::{FormatLevel, PartitionId, TopicId};
+use klamm_model::{PartitionId, TopicId};
 
 use super::{
     Assignor, ClassicMember, ConsumerChange, GroupHeader, MemberChange, MemberProfile, MemberProgress,
@@ -14,7 +14,6 @@ use crate::{Protocol, codec::GroupFormat};
 codec! {
     in GroupFormat;
     struct ConsumerChange { header, removed, members, matches }
-    #[level(FormatLevel::CONSUMER_GROUPS)]
     struct GroupHeader { epoch, assignment_epoch, assigned_ms, assignor, topics_hash }
     struct MemberChange { profile, progress, target as ByTopic }
     struct MemberProfile {

@@ -132,9 +132,6 @@ pub struct Commit {
     pub supports_member_epochs: bool,
     /// The transaction whose commit makes the offsets take effect; None if they take effect immediately.
     pub transaction: Option<Transaction>,
-    /// Whether the offsets win over those that other open transactions wrote earlier, whichever transaction ends last. It needs
-    /// [`klamm_model::FormatLevel::OFFSET_ORDER`].
-    pub keeps_write_order: bool,
     /// The offsets to commit.
     pub offsets: Vec<NewOffset>,
 }

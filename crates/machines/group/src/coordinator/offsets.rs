@@ -108,15 +108,8 @@ impl Coordinator {
         }
         let (id, is_empty, is_member) =
             (commit.group, offsets.is_empty(), matches!(committer, Committer::Member(_)));
-        let Commit { retention_ms, transaction, keeps_write_order, member, .. } = commit;
-        let request = Request::Commit {
-            group: id.clone(),
-            committer,
-            retention_ms,
-            transaction,
-            keeps_write_order,
-            offsets,
-        };
+        let Commit { retention_ms, transaction, member, .. } = commit;
+        let request = Request::Commit { group: id.clone(), committer, retention_ms, transaction, offsets };
         if has_member_epochs {
             self.context.submit(request, PendingAction::Offsets(token, results));
             return;

@@ -1,9 +1,9 @@
-//! The encoding of share groups in records and snapshots (format level 2).
+//! The encoding of share groups in records and snapshots.
 
 use std::ops::Range;
 
 use klamm_machine::{Corrupt, codec};
-use klamm_model::{FormatLevel, Offset};
+use klamm_model::Offset;
 
 use super::{
     DeadLetterCause, DeliveryWindow, ShareChange, ShareMember,
@@ -13,7 +13,6 @@ use crate::{codec::GroupFormat, consumer::codec::ByTopic};
 
 codec! {
     in GroupFormat;
-    #[level(FormatLevel::SHARE_GROUPS)]
     struct ShareChange { epoch, members, topics, windows }
     struct ShareMember {
         epoch, previous_epoch, rack, client_id, client_host, session_timeout_ms, topics, topics_hash, assigned as ByTopic,
@@ -29,7 +28,6 @@ codec! {
         1 => Acquired(lock),
         2 => Archiving(cause),
         3 => Done,
-        #[level(FormatLevel::RETRY_BACKOFF)]
         4 => Waiting { due_ms },
     } else Corrupt::Unknown("an unknown state of a share group's records");
     struct AcquisitionLock { member, session, leader_epoch, offer, since_ms, duration_ms }

@@ -1,7 +1,6 @@
-//! The encoding of a [`DeliveryRequest`] and its reply, for calls from a partition's leader to the group's coordinator (format level 2).
+//! The encoding of a [`DeliveryRequest`] and its reply, for calls from a partition's leader to the group's coordinator.
 
 use klamm_machine::{Corrupt, codec};
-use klamm_model::FormatLevel;
 
 use super::{
     AcknowledgeError, Acknowledgement, DeadLetterRange, Delivered, DeliveryRequest, DeliveryRules,
@@ -13,10 +12,8 @@ const UNKNOWN_CHOICE: Corrupt = Corrupt::Unknown("an unknown choice in a share g
 
 codec! {
     in GroupFormat;
-    #[level(FormatLevel::SHARE_GROUPS)]
     struct DeliveryRequest { group, member, session, offer, rules, splits_batches, is_final, partitions }
     struct DeliveryRules { lock_ms, deliveries_max, locks_max, has_dead_letter_topic; backoff = RetryBackoff::default() }
-    #[level(FormatLevel::RETRY_BACKOFF)]
     struct RetryBackoff { initial_ms, max_ms }
     struct PartitionDelivery {
         id, leader_epoch, log_start, reset_offset, acknowledged, unsent, archived, skipped, offered,

@@ -1,9 +1,8 @@
-//! The persisted form of streams groups, in records and snapshots (format level 3). Tasks are listed by subtopology.
+//! The persisted form of streams groups, in records and snapshots. Tasks are listed by subtopology.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use klamm_machine::{Codec, Corrupt, Format as _, PayloadReader, PayloadWriter, codec};
-use klamm_model::FormatLevel;
 
 use super::{
     HeldTasks, InternalTopic, StreamsChange, StreamsHeader, StreamsMemberChange, StreamsProfile,
@@ -17,7 +16,6 @@ enum TwoBytes {}
 codec! {
     in GroupFormat;
     struct StreamsChange { header, topology, removed, members }
-    #[level(FormatLevel::STREAMS_GROUPS)]
     struct StreamsHeader {
         epoch, assignment_epoch, assigned_ms, topics_hash, is_ready, standby_replicas, session_timeout_ms, endpoint_epoch,
         shutdown_requester,

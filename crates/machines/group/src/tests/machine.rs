@@ -40,14 +40,7 @@ fn offset(name: &str, id: u8, partition: i32, offset: i64) -> NewOffset {
 }
 
 fn commit(committer: Committer, offsets: Vec<NewOffset>) -> Request {
-    Request::Commit {
-        group: "g".into(),
-        committer,
-        retention_ms: None,
-        transaction: None,
-        keeps_write_order: false,
-        offsets,
-    }
+    Request::Commit { group: "g".into(), committer, retention_ms: None, transaction: None, offsets }
 }
 
 fn submit(story: &mut Story, request: Request) -> Reply {

@@ -508,7 +508,6 @@ impl<'a> MemberAction<'a> {
             transaction: self
                 .option("in")
                 .map(|number| Transaction { producer: 7, number: number.parse().unwrap() }),
-            keeps_write_order: true,
             offsets: self.options[0].split(',').map(offset).collect(),
         }
     }

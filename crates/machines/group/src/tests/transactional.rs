@@ -50,7 +50,6 @@ fn commit_in(story: &mut Story, transaction: Option<Transaction>, partition: i32
         committer: Committer::Producer,
         retention_ms: None,
         transaction,
-        keeps_write_order: true,
         offsets: vec![offset],
     };
     submit(story, request)

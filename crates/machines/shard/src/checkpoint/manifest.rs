@@ -46,7 +46,7 @@ impl Checkpoint {
             .map(|chunk| self.load_and_track_manifest_chunk(*chunk, store, &progress))
             .collect();
         let manifest = stream::iter(loads).buffered(CONCURRENT_STORE_CALLS_MAX).boxed();
-        let result = store.segments.begin_streamed(epoch, self.slot, manifest).await;
+        let result = store.segments.begin(epoch, self.slot, manifest).await;
         let LoadProgress { loaded, failure } = std::mem::take(&mut *progress.lock());
         failure.map_or(Ok(result.map(|()| loaded)), Err)
     }

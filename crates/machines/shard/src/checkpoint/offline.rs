@@ -28,7 +28,7 @@ impl Checkpoint {
         at: Key,
         store: &ShardStore,
     ) -> Result<Self, SnapshotError> {
-        let manifest = LazyChunks::new(store.segments.manifest_entries(at.slot), ChunkHashCache::default());
+        let manifest = LazyChunks::new(store.segments.manifest(at.slot), ChunkHashCache::default());
         let state = StateCache::default().prepare(machine, FormatLevel::FIRST);
         Self::save(state, manifest, at.slot, at.epoch, None, &*store.snapshots).await
     }

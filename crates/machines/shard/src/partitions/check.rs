@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use klamm_model::Offset;
-use klamm_store::{BatchAt, SegmentError};
+use klamm_store::{BatchAt, Fault, SegmentError};
 
 use super::{
     PartitionView, Partitions, ReadError,
@@ -82,8 +82,8 @@ impl Partitions {
         if let Some((id, extent)) = sealed {
             step.next = extent.last_offset + 1;
             batches = match self.read_index(id, &extent).await {
-                Err(error) if error.is_damage(&*self.segments) => {
-                    if std::mem::take(may_repair) && self.repair(id, None).await == Ok(true) {
+                Err(error) if error.fault() == Fault::Damaged => {
+                    if std::mem::take(may_repair) && self.segments.heal(id, None).await == Ok(true) {
                         return Ok(None);
                     }
                     step.damaged.push(extent.base_offset.max(from)..step.next);
@@ -101,10 +101,10 @@ impl Partitions {
         step.next = batches[batches.len() - 1].last_offset + 1;
         step.bytes = batches.iter().map(|batch| u64::from(batch.bytes)).sum();
         match self.read_verified(&batches).await {
-            Err(error) if error.is_damage(&*self.segments) => {
+            Err(error) if error.fault() == Fault::Damaged => {
                 if let Some(id) = batches[0].segment()
                     && std::mem::take(may_repair)
-                    && self.repair(id, Some(batches[0])).await == Ok(true)
+                    && self.segments.heal(id, Some(&batches[0])).await == Ok(true)
                 {
                     return Ok(None);
                 }
@@ -120,7 +120,7 @@ impl Partitions {
         let mut damaged = Vec::<Range<Offset>>::new();
         for batch in batches {
             match self.read_verified(std::slice::from_ref(batch)).await {
-                Err(error) if error.is_damage(&*self.segments) => match damaged.last_mut() {
+                Err(error) if error.fault() == Fault::Damaged => match damaged.last_mut() {
                     Some(last) if last.end == batch.base_offset => last.end = batch.last_offset + 1,
                     _ => damaged.push(batch.base_offset..batch.last_offset + 1),
                 },

@@ -150,7 +150,9 @@ impl Partitions {
             match self.has_deleted_batches(segment, &live).await {
                 Ok(true) => queue.push(segment.id),
                 Ok(false) | Err(SegmentError::Gone(_)) => {}
-                Err(error @ SegmentError::Damaged { .. }) => damage = Some(error),
+                Err(error @ (SegmentError::Damaged { .. } | SegmentError::TooNew { .. })) => {
+                    damage = Some(error)
+                }
                 Err(error) => return Err(error.into()),
             }
         }

@@ -308,20 +308,15 @@ impl SegmentTracker {
         None
     }
 
-    /// Returns the next segments to combine, among those that end at or before `below`. `is_allowed` is called only if there are some.
-    pub(super) fn plan_combination(
-        &mut self,
-        below: Slot,
-        file_bytes: u64,
-        is_allowed: impl FnOnce() -> bool,
-    ) -> Option<Vec<SegmentId>> {
+    /// Returns the next segments to combine, among those that end at or before `below`.
+    pub(super) fn plan_combination(&mut self, below: Slot, file_bytes: u64) -> Option<Vec<SegmentId>> {
         if self.nothing_to_combine == Some(below) {
             return None;
         }
         let eligible = || self.tracked.iter().take_while(|(_, segment)| segment.slots.end <= below);
         let sizes = eligible().map(|(_, segment)| (!segment.is_damaged).then_some(segment.size));
         let bytes_max = combining::bytes_max(file_bytes, self.totals.live_bytes);
-        match combining::choose(sizes, bytes_max).filter(|_| is_allowed()) {
+        match combining::choose(sizes, bytes_max) {
             Some(run) => Some(eligible().skip(run.start).take(run.len()).map(|(id, _)| *id).collect()),
             None => {
                 self.nothing_to_combine = Some(below);

@@ -176,9 +176,7 @@ impl Partitions {
                     "the file went away while it was read".clone_into(&mut last_error)
                 }
                 Err(SegmentError::Damaged { id, .. })
-                    if !is_repaired
-                        && !self.segments.is_newer(id)
-                        && self.repair(id, first).await == Ok(true) =>
+                    if !is_repaired && self.segments.heal(id, first.as_ref()).await == Ok(true) =>
                 {
                     is_repaired = true;
                 }
@@ -186,14 +184,6 @@ impl Partitions {
             }
         }
         Err(ReadError::Storage(last_error))
-    }
-
-    /// Asks the store to repair the damage that a read found: the batches from `first` on, or the segment's index if `first` is None.
-    pub(super) async fn repair(&self, id: SegmentId, first: Option<BatchAt>) -> Result<bool, SegmentError> {
-        match first {
-            Some(batch) => self.segments.heal_batch(id, &batch).await,
-            None => self.segments.heal(id).await,
-        }
     }
 
     /// Locates the batches that [`Partitions::read`] would return. From the store, it reads at most an index.

@@ -42,6 +42,9 @@ pub struct PartitionsView {
     /// For each stored partition id, the partitions with a different id (forks and moved partitions) whose batches are stored under it.
     borrowers: HashMap<PartitionId, Vec<PartitionId>>,
     format_level: Box<dyn Fn() -> FormatLevel + Send + Sync>,
+    /// Lets a test gather the segments that a later owner combines.
+    #[cfg(test)]
+    pub(crate) postpones_combining: bool,
 }
 
 /// The parts of a segment's extents that belong to existing partitions.
@@ -64,11 +67,13 @@ impl PartitionsView {
             segments: SegmentTracker::default(),
             unsealed: UnsealedBatchCounts::default(),
             borrowers: HashMap::new(),
-            format_level: Box::new(FormatLevel::default),
+            format_level: Box::new(|| FormatLevel::OLDEST_SERVED),
+            #[cfg(test)]
+            postpones_combining: false,
         }
     }
 
-    /// Lets the shard write the formats that the cluster's format level allows. By default, it uses only those of the first level.
+    /// Lets the shard write the formats that the cluster's format level allows. By default, it uses only those of the oldest served level.
     #[must_use]
     pub fn with_format_level(self, level: impl Fn() -> FormatLevel + Send + Sync + 'static) -> Self {
         Self { format_level: Box::new(level), ..self }
@@ -492,8 +497,11 @@ impl View<Machine> for PartitionsView {
     }
 
     fn plan_combination(&mut self, below: Slot, file_bytes: u64) -> Option<Merge> {
-        let is_allowed = || (self.format_level)() >= FormatLevel::MULTIPART_SEGMENTS;
-        let inputs = self.segments.plan_combination(below, file_bytes, is_allowed)?;
+        #[cfg(test)]
+        if self.postpones_combining {
+            return None;
+        }
+        let inputs = self.segments.plan_combination(below, file_bytes)?;
         Some(self.build_merge(inputs, BTreeMap::new()))
     }
 

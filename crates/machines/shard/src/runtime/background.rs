@@ -242,7 +242,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
                     None => None,
                 };
                 loop {
-                    let manifest = LazyChunks::new(store.segments.manifest_entries(end), hashes.clone());
+                    let manifest = LazyChunks::new(store.segments.manifest(end), hashes.clone());
                     let (previous, snapshots) = (previous.as_ref(), &*store.snapshots);
                     match Checkpoint::save(state_cache.prepare(&machine, level), manifest, end, epoch, previous, snapshots).await {
                         Ok(checkpoint) => return Ok(JobOutput::Sealed(info, checkpoint)),

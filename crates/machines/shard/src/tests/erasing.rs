@@ -11,8 +11,8 @@ use std::{
 use klamm_model::{PartitionId, Slot};
 use klamm_partition::Command;
 use klamm_store::{
-    BatchAt, CompressedSegment, Extent, Merge, SegmentError, SegmentId, SegmentInfo, Segments, ShardStore,
-    Value,
+    BatchAt, CompressedSegment, Extent, Merge, MergeKind, SegmentError, SegmentId, SegmentInfo, Segments,
+    ShardStore, Value,
 };
 
 use super::{RunningShard, memory_store, partition, serve};
@@ -50,9 +50,6 @@ impl Segments for CountingSegments {
     ) -> Result<SegmentInfo, SegmentError> {
         self.inner.seal(slots, batches).await
     }
-    async fn list(&self) -> Result<Vec<SegmentInfo>, SegmentError> {
-        self.inner.list().await
-    }
     async fn list_except(&self, skipped: &[SegmentId]) -> Result<Vec<CompressedSegment>, SegmentError> {
         let segments = self.inner.list_except(skipped).await?;
         self.directories.fetch_add(segments.len(), Ordering::Relaxed);
@@ -64,8 +61,8 @@ impl Segments for CountingSegments {
     async fn read(&self, batches: &[BatchAt]) -> Result<Vec<Value>, SegmentError> {
         self.inner.read(batches).await
     }
-    async fn merge(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
-        self.inner.merge(merge).await
+    async fn merge(&self, merge: &Merge, kind: MergeKind) -> Result<Option<SegmentInfo>, SegmentError> {
+        self.inner.merge(merge, kind).await
     }
     fn replaced(&self) -> Vec<SegmentId> {
         self.inner.replaced()
@@ -84,7 +81,7 @@ impl CountingSegments {
 
     /// Returns the first offset of partition 0 that is still in the store.
     async fn first_stored(&self) -> Option<i64> {
-        let extents = self.list().await.unwrap().into_iter().flat_map(|info| info.extents);
+        let extents = self.inner.list().await.unwrap().into_iter().flat_map(|info| info.extents);
         extents.filter(|extent| extent.partition == partition(0)).map(|extent| extent.base_offset).min()
     }
 }
@@ -121,6 +118,8 @@ async fn skips_intact_segments() {
     delete_records(&running, 5).await;
     running.shard.stop().await;
     let running = serve(&store, FILE_BYTES, 0).await;
+    // The new owner has listed all segments.
+    counting.directories.store(0, Ordering::Relaxed);
     assert_eq!(counting.erase(&running).await, (2, 2));
     assert_eq!(counting.first_stored().await, Some(5));
     assert_eq!(running.values(1, 0).await.len(), 31);

@@ -3,11 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use klamm_model::FormatLevel;
-use klamm_store::{
-    Blobs, Pace, Segments as _,
-    internal::{Adapter, Lifetime, Lifetimes},
-    memory::MemoryBlobs,
-};
+use klamm_store::{Blobs, Lifetime, Lifetimes, Pace, Segments as _, memory::MemoryBlobs};
 use klamm_store_blobs::{BlockCache, RemoteShard, shard_store};
 
 use super::{multipart::parse_batch, *};
@@ -22,13 +18,15 @@ struct RemoteStores {
 }
 
 impl RemoteStores {
-    async fn serve(&self, level: FormatLevel) -> (RunningShard, Arc<Adapter<RemoteShard>>) {
+    /// Below the oldest served level, it writes as the releases of that level did: without parts by lifetime, or pages of producers.
+    async fn serve(&self, level: FormatLevel) -> (RunningShard, Arc<RemoteShard>) {
         let lifetimes = Lifetimes::new(FILE_BYTES);
-        lifetimes.set_format_level(level);
-        lifetimes.set_lookup(|topic| Some(Lifetime::new(None, (topic != TOPIC).then_some(1), false)));
+        if level >= FormatLevel::OLDEST_SERVED {
+            lifetimes.set_lookup(|topic| Some(Lifetime::new(None, (topic != TOPIC).then_some(1), false)));
+        }
         let (journal, blobs) = (Arc::clone(&self.journal) as _, Arc::clone(&self.blobs) as Arc<dyn Blobs>);
         let remote = RemoteShard::new(SHARD, journal, Arc::clone(&blobs), blobs, BlockCache::new(1 << 20));
-        let remote = Adapter::wrap(remote.with_lifetimes(Arc::new(lifetimes)));
+        let remote = Arc::new(remote.with_lifetimes(Arc::new(lifetimes)));
         let store = shard_store(Arc::clone(&remote), Pace::LOCAL);
         let (partitions, view) = Partitions::new(Arc::clone(&store.segments), 0);
         (

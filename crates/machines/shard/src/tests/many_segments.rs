@@ -177,7 +177,7 @@ async fn write_round_robin(running: &RunningShard, store: &ShardStore) -> (usize
 #[tokio::test(start_paused = true)]
 async fn a_large_local_shard_keeps_fewer_extents_for_the_same_records() {
     for (store, grows) in [(memory_store(), true), (open(&Arc::default(), &Arc::default()), false)] {
-        let running = serve(&store, 1000, 0).await;
+        let running = super::serve_without_combining(&store, 1000).await;
         running.create(5).await;
         // Write 256 times the largest size to which these files can grow, so that the shard counts as large.
         for _ in 0..8 {
@@ -238,7 +238,7 @@ async fn a_read_replica_loads_only_the_chunks_that_changed() {
     let commands =
         (0..PARTITIONS).map(|index| Command::MoveLogStart { partition: partition(index), to: Some(2) });
     owner.shard.submit(commands.collect(), Ack::Durable).await.unwrap();
-    eventually(async || store.segments.list_compressed().await.unwrap().len() == ROUNDS - 1).await;
+    eventually(async || store.segments.list_except(&[]).await.unwrap().len() == ROUNDS - 1).await;
     write(ROUNDS + 1).await;
     checkpoint(&owner, &journal, &mut replica).await;
     assert!(replica_store.segments.list().await.unwrap() == store.segments.list().await.unwrap());

@@ -16,7 +16,8 @@ use klamm_model::{Offset, PartitionId, Slot, TopicId};
 use klamm_partition::{Command, Produce, Reply};
 use klamm_records::{RecordIter, batches};
 use klamm_store::{
-    BatchAt, Extent, Merge, SegmentError, SegmentId, SegmentInfo, Segments, ShardStore, Value, flatten,
+    BatchAt, Extent, Merge, MergeKind, SegmentError, SegmentId, SegmentInfo, Segments, ShardStore, Value,
+    flatten,
 };
 use klamm_store_file::{FileStore, OpenedStore, Options};
 use klamm_testing::TempDir;
@@ -395,10 +396,13 @@ impl Segments for FaultySegments {
     ) -> Result<SegmentInfo, SegmentError> {
         self.inner.seal(slots, batches).await
     }
-    async fn list(&self) -> Result<Vec<SegmentInfo>, SegmentError> {
+    async fn list_except(
+        &self,
+        skipped: &[SegmentId],
+    ) -> Result<Vec<klamm_store::CompressedSegment>, SegmentError> {
         self.list_started.notify_one();
         self.lists.acquire().await.expect("never closed").forget();
-        let mut list = self.inner.list().await?;
+        let mut list = self.inner.list_except(skipped).await?;
         if let Some((end, reported_end)) = self.end_override.lock().take() {
             let info = list.iter_mut().find(|info| info.slots.end == end).expect("a segment ends there");
             info.slots.end = reported_end;
@@ -414,9 +418,9 @@ impl Segments for FaultySegments {
     fn is_interleaved(&self) -> bool {
         self.inner.is_interleaved()
     }
-    async fn merge(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
+    async fn merge(&self, merge: &Merge, kind: MergeKind) -> Result<Option<SegmentInfo>, SegmentError> {
         self.inject_failure()?;
-        self.inner.merge(merge).await
+        self.inner.merge(merge, kind).await
     }
     fn replaced(&self) -> Vec<SegmentId> {
         self.inner.replaced()

@@ -8,7 +8,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use klamm_model::FormatLevel;
 use klamm_store::{
     BlobError, BlobInfo, Blobs, Keep, Pace, Value,
     memory::{MemoryBlobs, MemoryStore},
@@ -49,10 +48,10 @@ impl RemoteStores {
         all.into_iter().map(|info| info.name).collect()
     }
 
-    /// Writes one segment for each round, with a batch of partitions 0 and 1. It uses the first format level, so nothing is combined.
+    /// Writes one segment for each round, with a batch of partitions 0 and 1.  Nothing is combined yet.
     async fn fill(&self, key_of: impl Fn(usize) -> String) {
         let store = self.open();
-        let running = serve(&store, FILE_BYTES, 0).await;
+        let running = serve_without_combining(&store, FILE_BYTES).await;
         running.create(3).await;
         running.write(BALLAST_PARTITION, &"x".repeat(1 << 20)).await;
         assert!(running.shard.checkpoint().await);
@@ -62,17 +61,13 @@ impl RemoteStores {
             assert!(running.shard.checkpoint().await);
         }
         settle(&running).await;
-        assert_eq!(
-            store.segments.list().await.unwrap().len(),
-            ROUNDS + 1,
-            "that level has no multipart segments"
-        );
+        assert_eq!(store.segments.list().await.unwrap().len(), ROUNDS + 1);
         running.shard.stop().await;
     }
 
-    /// Starts an owner at the newest format level, and waits until it has combined the segments.
+    /// Starts an owner, and waits until it has combined the segments.
     async fn combine(&self) -> RunningShard {
-        let running = serve_newest(&self.open()).await;
+        let running = serve(&self.open(), FILE_BYTES, 0).await;
         settle(&running).await;
         assert!(self.names("indexes").await.len() < ROUNDS / 2);
         running
@@ -81,15 +76,10 @@ impl RemoteStores {
     async fn assert_nothing_is_missing_or_left_over(&self, running: RunningShard) {
         running.shard.stop().await;
         let store = self.open();
-        let _next = serve_newest(&store).await;
-        let check = store.segments.check().await.unwrap();
+        let _next = serve(&store, FILE_BYTES, 0).await;
+        let check = store.segments.check(&[]).await.unwrap();
         assert_eq!((check.missing, check.left_over), (vec![], vec![]));
     }
-}
-
-async fn serve_newest(store: &ShardStore) -> RunningShard {
-    let (partitions, view) = Partitions::new(Arc::clone(&store.segments), 0);
-    start(Env::os(), store, FILE_BYTES, partitions, view.with_format_level(|| FormatLevel::NEWEST)).await
 }
 
 /// Lets the cleaner finish its jobs and delete the segments that it has replaced.
@@ -125,7 +115,7 @@ async fn combining_copies_no_record() {
     assert_eq!(running.partitions.segment_metrics().merged_bytes, 0);
     running.shard.stop().await;
 
-    let running = serve_newest(&remote.open()).await;
+    let running = serve(&remote.open(), FILE_BYTES, 0).await;
     settle(&running).await;
     assert_eq!(running.values(1, 0).await, values(0), "after the next owner's sweep");
     let fetched = running.partitions.read(&running.view(1), 0, 1 << 20, true).await.unwrap();
@@ -218,7 +208,7 @@ async fn a_merge_that_fails_leaves_no_copy_of_records() {
     let (journal, index) = (Arc::clone(&remote.journal) as _, Arc::clone(&remote.blobs) as _);
     let cache = BlockCache::new(1 << 20);
     let store = klamm_store_blobs::open(SHARD, journal, Arc::clone(&log) as _, index, cache, Pace::LOCAL);
-    let running = serve_newest(&store).await;
+    let running = serve(&store, FILE_BYTES, 0).await;
     delete_before(&running, 0, 10).await;
     assert!(running.partitions.erase(&running.shard).await.is_err());
     log.is_repaired.store(true, Relaxed);
@@ -242,7 +232,7 @@ async fn compaction_writes_only_the_parts_that_change() {
     assert_eq!(before.difference(&remote.names("segments").await).count(), 2);
     running.shard.stop().await;
 
-    let running = serve_newest(&remote.open()).await;
+    let running = serve(&remote.open(), FILE_BYTES, 0).await;
     let expected: Vec<_> = (0..ROUNDS as i64).filter(|offset| ![5, 7].contains(offset)).collect();
     assert_eq!(offsets(&running, 0).await, expected);
     assert_eq!(running.values(1, 0).await, values(0));
@@ -279,7 +269,7 @@ async fn a_read_replica_follows_a_combination() {
     let store = remote.open();
     let trims = tokio::sync::Semaphore::new(0);
     let journal = Arc::new(journal::GatedJournal { trims, ..journal::GatedJournal::over(&store.journal) });
-    let owner = serve_newest(&ShardStore { journal: Arc::clone(&journal) as _, ..store }).await;
+    let owner = serve(&ShardStore { journal: Arc::clone(&journal) as _, ..store }, FILE_BYTES, 0).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     checkpoint(&owner, &journal, &mut replica).await;
     eventually(async || remote.names("indexes").await.len() < ROUNDS / 2).await;
@@ -302,14 +292,14 @@ pub(super) fn parse_batch(bytes: &Bytes) -> Option<klamm_store::BatchAt> {
 
 #[tokio::test(start_paused = true)]
 async fn parts_are_found_and_repaired_without_a_manifest() {
-    use klamm_store::{Segments as _, internal::Adapter};
+    use klamm_store::Segments as _;
     let remote = RemoteStores::default();
     remote.fill(|round| round.to_string()).await;
     remote.combine().await.shard.stop().await;
     let lost = remote.names("segments").await.into_iter().nth(5).unwrap();
     remote.blobs.delete(&[lost]).await.unwrap();
     let (journal, blobs) = (Arc::new(MemoryStore::default()), Arc::clone(&remote.blobs) as Arc<dyn Blobs>);
-    let shard = Adapter::wrap(klamm_store_blobs::RemoteShard::new(
+    let shard = Arc::new(klamm_store_blobs::RemoteShard::new(
         SHARD,
         journal,
         Arc::clone(&blobs),

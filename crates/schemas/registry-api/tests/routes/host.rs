@@ -24,8 +24,6 @@ pub(crate) struct Broker {
     pub(crate) is_worst_case: bool,
     pub(crate) permissions: Option<Permissions>,
     pub(crate) failure: Option<HostError>,
-    /// If true, the cluster's format level is too low for `validateNewSchemas`.
-    pub(crate) lacks_strictness: bool,
     /// A hook that runs after a request is validated and before its command is decided.
     pub(crate) before_submit: Option<Box<dyn Fn() + Send + Sync>>,
     pub(crate) audit: Mutex<Vec<String>>,
@@ -158,14 +156,6 @@ impl Host for Broker {
         let mut elapsed_ms = self.elapsed_ms.lock();
         *elapsed_ms += *self.tick_ms.lock();
         1_700_000_000_000 + *elapsed_ms
-    }
-
-    fn check_strictness_supported(&self) -> Result<(), HostError> {
-        if self.lacks_strictness {
-            Err(HostError::Refused("the format level is too low".into()))
-        } else {
-            Ok(())
-        }
     }
 
     fn cluster_id(&self) -> Option<String> {

@@ -124,16 +124,6 @@ fn defaults_are_checked_only_where_validate_new_schemas_is_set() {
 }
 
 #[test]
-fn a_cluster_below_the_format_level_stays_strict() {
-    let b = crate::host::Broker { lacks_strictness: true, ..Default::default() };
-    let message = b.fails(42201, "POST /subjects/a/versions", &schema_with_an_invalid_default());
-    assert!(message.contains("klamm cluster upgrade"), "{message}");
-    b.ok("PUT /config", &json!({"validateNewSchemas": true}));
-    b.fails(422, "PUT /config", &json!({"compatibility": "NONE", "validateNewSchemas": false}));
-    assert_eq!(b.state().revision(), 0);
-}
-
-#[test]
 fn an_import_skips_validate_new_schemas() {
     check(|b| {
         let old = schema_with_an_invalid_default();

@@ -1,9 +1,9 @@
-//! Serves the private API for roles, access checks and connections. `klamm-access-api` defines its messages and has the client.
+//! Serves the private API for roles, access checks and connections. `klamm_api::access` defines its messages and has the client.
 
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use klamm_access_api::{API, Decision, Failure, Identity, Request, Rule};
+use klamm_api::access::{API, Decision, Failure, Identity, Request, Rule};
 use klamm_env::offload;
 use klamm_security::{Acl, ROLE_PREFIX};
 use serde::Serialize;

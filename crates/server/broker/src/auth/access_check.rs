@@ -7,7 +7,7 @@ use std::{
     net::{IpAddr, Ipv4Addr},
 };
 
-use klamm_access_api::{Check, Decision, Failure, Reason};
+use klamm_api::access::{Check, Decision, Failure, Reason};
 use klamm_security::{
     ANY, Acl, GROUP_PREFIX, Operation, Pattern, Permission, ROLE_PREFIX, ResourceType, Verdict, resource,
 };

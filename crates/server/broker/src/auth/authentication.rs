@@ -9,7 +9,6 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use klamm_bearer::{BadToken, Bearer};
 use klamm_cluster::Cluster;
 use klamm_env::Clock;
-use klamm_model::LevelTooLow;
 use klamm_security::{Credential, Mechanism, session::LIFETIME_MS_MAX};
 use klamm_shard::Image;
 
@@ -70,9 +69,6 @@ pub enum SignOnError {
     /// The identity provider did not respond, or its response violated the protocol.
     #[error("{0}")]
     Provider(String),
-    /// The user has groups, which the cluster's format level does not allow.
-    #[error(transparent)]
-    LevelTooLow(#[from] LevelTooLow),
     /// The user's name belongs to a user with a password.
     #[error(transparent)]
     ReservedName(#[from] ReservedName),
@@ -217,8 +213,13 @@ impl AccessService {
         let identity = outcome.and_then(|bearer| {
             self.check_provider_name(&bearer.user)?;
             let verified = VerifiedCredential::SingleSignOn { expires_ms: bearer.expires_ms };
-            self.create_identity(self.principal_of(&bearer)?, address, verified, self.last_revocation())
-                .map_err(SignOnError::Login)
+            self.create_identity(
+                super::sasl::principal_of(&bearer),
+                address,
+                verified,
+                self.last_revocation(),
+            )
+            .map_err(SignOnError::Login)
         });
         match &identity {
             Ok(identity) => self.audit.log_login(&identity.principal, address, "oidc"),

@@ -8,7 +8,7 @@ use std::{
     net::IpAddr,
 };
 
-use klamm_access_api::{Connection, ConnectionQuery, Connections};
+use klamm_api::access::{Connection, ConnectionQuery, Connections};
 use klamm_model::TopicId;
 
 use crate::{AccessService, Operation, Principal, Resource};

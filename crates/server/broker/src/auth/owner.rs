@@ -8,8 +8,6 @@ use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
 };
 
-use klamm_model::FormatLevel;
-
 use crate::{AccessService, Operation, Principal, Resource, request::context::Incoming};
 
 /// A user as it was when it started some work: its name, its groups and its address.
@@ -86,18 +84,7 @@ impl fmt::Display for Owner {
 impl AccessService {
     /// Returns the stored form of the owner of work that a caller starts now, or None if the work gets none.
     pub fn new_owner(&self, principal: &Principal, address: IpAddr) -> Option<String> {
-        self.new_owner_since(FormatLevel::OWNERS, principal, address)
-    }
-
-    /// Like [`Self::new_owner`], for work that can store an owner from `level` on.
-    pub(crate) fn new_owner_since(
-        &self,
-        level: FormatLevel,
-        principal: &Principal,
-        address: IpAddr,
-    ) -> Option<String> {
-        let is_stored = self.authorizer.has_acls() && self.local_shards.image.load().format_level() >= level;
-        is_stored.then(|| self.owner_from_now(principal.clone(), address).to_string())
+        self.authorizer.has_acls().then(|| self.owner_from_now(principal.clone(), address).to_string())
     }
 
     /// Returns a user as the owner of work that begins now.

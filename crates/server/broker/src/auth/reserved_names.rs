@@ -54,9 +54,10 @@ impl AccessService {
         let reserve =
             |name| SecurityChange::Revoke { principal: Revocations::password_principal(name), at_ms };
         let changes = Vec::from_iter(names.into_iter().map(reserve));
-        let Some(first) = changes.first() else { return true };
-        if let (Ok(()), Ok(cluster)) = (first.check_level(image.format_level()), self.local_shards.cluster())
-        {
+        if changes.is_empty() {
+            return true;
+        }
+        if let Ok(cluster) = self.local_shards.cluster() {
             // The next call sees whether it has worked.
             let _ = cluster.submit_one(Command::AlterSecurity(changes)).await;
         }

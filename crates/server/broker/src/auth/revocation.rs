@@ -6,7 +6,7 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
-use klamm_access_api::{Failure, Revoked};
+use klamm_api::access::{Failure, Revoked};
 use klamm_cluster::{Cluster, Revocations, SecurityChange};
 use serde_json::Value;
 

@@ -5,9 +5,8 @@ use std::{
     net::SocketAddr,
 };
 
-use klamm_access_api::{Failure, Members, Role};
+use klamm_api::access::{Failure, Members, Role};
 use klamm_cluster::{Caps, Command, Reply, SecurityChange};
-use klamm_model::FormatLevel;
 use klamm_security::{InvalidName, Membership, Named, ROLE_PREFIX, role_principal};
 
 use crate::{AccessService, Principal, observability::audit};
@@ -48,10 +47,6 @@ impl RoleAdmin<'_> {
         let mut memberships = memberships.collect::<Result<BTreeSet<_>, _>>().map_err(invalid_name)?;
         self.require_controller().await?;
         let image = self.service.local_shards.image.load();
-        image
-            .format_level()
-            .require(FormatLevel::ROLES, "a role")
-            .map_err(|error| Failure::Invalid(error.to_string()))?;
         memberships
             .retain(|membership| image.roles().contains(membership) == (change == MemberChange::Remove));
         let (record, label): (fn(Membership) -> SecurityChange, _) = match change {
@@ -140,7 +135,6 @@ impl AccessService {
                 self.metadata.followers.await_propagation(cluster.durable()).await;
                 Ok(())
             }
-            Reply::LevelTooLow(error) => Err(Failure::Invalid(error.to_string())),
             _ => {
                 Err(Failure::Unavailable("the store of the cluster's metadata is full; make room".to_owned()))
             }

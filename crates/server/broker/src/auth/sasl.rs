@@ -6,7 +6,6 @@ use klamm_bearer::{BadToken, Bearer};
 use klamm_cluster::Cluster;
 use klamm_env::{Clock, busy};
 use klamm_kerberos::{KerberosError, ServerExchange, ServerStep};
-use klamm_model::{FormatLevel, LevelTooLow};
 use klamm_security::{Credential, Mechanism, plain, scram};
 use parking_lot::Mutex;
 
@@ -31,9 +30,11 @@ pub(crate) enum BearerTokenError {
     Revoked,
     #[error(transparent)]
     ReservedName(#[from] ReservedName),
-    /// The token has groups, which the cluster's format level does not allow.
-    #[error(transparent)]
-    LevelTooLow(#[from] LevelTooLow),
+}
+
+/// Returns the principal of a verified token.
+pub(super) fn principal_of(bearer: &Bearer) -> Principal {
+    Principal::user(&bearer.user).with_groups(bearer.groups.iter().map(String::as_str))
 }
 
 /// The authentication state of a connection.
@@ -467,21 +468,11 @@ impl AccessService {
             .await
             .map_err(BearerTokenError::Invalid)?;
         self.check_provider_name(&bearer.user)?;
-        let principal = self.principal_of(&bearer)?;
+        let principal = principal_of(&bearer);
         if self.is_token_revoked(&principal, token, bearer.expires_ms) {
             return Err(BearerTokenError::Revoked);
         }
         Ok((principal, bearer.expires_ms))
-    }
-
-    /// Returns the principal of a verified token. A token with groups requires the format level of roles: a broker of an earlier release
-    /// would drop the groups from a forwarded request, and so ignore their deny ACLs.
-    pub(crate) fn principal_of(&self, bearer: &Bearer) -> Result<Principal, LevelTooLow> {
-        if !bearer.groups.is_empty() {
-            let level = self.local_shards.image.load().format_level();
-            level.require(FormatLevel::ROLES, "a token with groups")?;
-        }
-        Ok(Principal::user(&bearer.user).with_groups(bearer.groups.iter().map(String::as_str)))
     }
 
     /// Returns the user's credential for the first of `mechanisms` that has one, if the password matches it. Takes about a millisecond.

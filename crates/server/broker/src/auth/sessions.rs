@@ -1,22 +1,15 @@
 //! Console sessions: signed claims that any broker of the cluster accepts (`docs/adr/0055`).
 //!
-//! Contract: a session ends when it expires, when its password or provider changes, or at a logout or revocation. Below format level 3, a
-//! logout can't reach the other brokers, so sessions are signed with a key that only this process has.
+//! Contract: a session ends when it expires, when its password or provider changes, or at a logout or revocation.
 
-use std::{
-    collections::BTreeSet,
-    net::SocketAddr,
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use bytes::Bytes;
-use klamm_access_api::Failure;
-use klamm_cluster::{Cluster, Revocations, SecurityChange};
+use klamm_api::access::Failure;
+use klamm_cluster::{Cluster, SecurityChange};
 use klamm_env::Backoff;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_model::FormatLevel;
 use klamm_peer::Refusal;
 use klamm_security::{
     GROUP_PREFIX, Mechanism,
@@ -42,10 +35,9 @@ const LOGOUT_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(200));
 )]
 pub struct LogoutError;
 
-/// This process's own signing key, and the sessions that were logged out on this broker.
+/// The sessions that were logged out on this broker.
 #[derive(Default)]
 pub(crate) struct LocalSessions {
-    key: OnceLock<[u8; 32]>,
     ended: Mutex<EndedSessions>,
 }
 
@@ -107,10 +99,6 @@ fn used_groups(image: &Cluster) -> BTreeSet<&str> {
     principals.filter(|principal| principal.starts_with(GROUP_PREFIX)).collect()
 }
 
-fn sessions_are_cluster_wide(image: &Cluster) -> bool {
-    image.format_level() >= FormatLevel::SHARED_SESSIONS
-}
-
 impl AccessService {
     /// Creates a signed session for a login, encoded as a cookie value. Returns None if the caller presented no credentials, or is revoked.
     pub fn issue_session(&self, identity: &Identity) -> Option<String> {
@@ -123,14 +111,13 @@ impl AccessService {
             VerifiedCredential::SingleSignOn { .. } => LoginMethod::SingleSignOn,
         };
         let (image, whole) = (self.local_shards.image.load(), &identity.principal);
-        let is_reduced = whole.to_text().len() > WHOLE_PRINCIPAL_BYTES_MAX
-            && image.format_level() >= FormatLevel::REDUCED_SESSIONS;
+        let is_reduced = whole.to_text().len() > WHOLE_PRINCIPAL_BYTES_MAX;
         let principal = if is_reduced { self.without_unused_groups(whole, &image) } else { whole.clone() };
         let id = SessionId { issued_ms: self.env.clock.wall_ms(), nonce: self.env.entropy.u64() };
         let expires_ms = id.issued_ms + identity.session_lifetime_ms();
         let claims = SessionClaims { id, expires_ms, method, principal, is_reduced };
         let (binding, signed) = (self.session_binding(&identity.verified, &claims, &image), claims.encode());
-        let signature = session::sign(&self.session_signing_key(&image), &binding, &signed);
+        let signature = session::sign(&image.secret()?, &binding, &signed);
         (!identity.is_revoked()).then(|| BASE64_URL_SAFE_NO_PAD.encode([signature, signed].concat()))
     }
 
@@ -150,9 +137,7 @@ impl AccessService {
         image: &Cluster,
     ) -> Vec<u8> {
         let mut binding = self.credential_binding(verified, &claims.principal);
-        if image.format_level() >= Revocations::LEVEL {
-            binding.extend(&self.config.logins.session_secret);
-        }
+        binding.extend(&self.config.logins.session_secret);
         if let Some(revocation) = image.revocations().of(claims.principal.as_str()) {
             binding.extend(revocation.number.to_be_bytes());
         }
@@ -201,9 +186,6 @@ impl AccessService {
         if is_new {
             audit::logged_out(&self.audit, &principal, address);
         }
-        if !sessions_are_cluster_wide(&self.local_shards.image.load()) {
-            return Ok(());
-        }
         let change =
             SecurityChange::EndSession { user: principal.as_str().to_owned(), id, expired_before_ms };
         let shared = async {
@@ -239,7 +221,7 @@ impl AccessService {
         let verified = self.current_credential(&claims, &image)?;
         let binding = self.session_binding(&verified, &claims, &image);
         let is_valid = claims.expires_ms > self.env.clock.wall_ms()
-            && session::verify(&self.session_signing_key(&image), &binding, signed, signature)
+            && session::verify(&image.secret()?, &binding, signed, signature)
             && !image.ended_sessions().contains(claims.principal.as_str(), claims.id);
         is_valid.then_some((claims, verified))
     }
@@ -281,15 +263,5 @@ impl AccessService {
             VerifiedCredential::Token { .. } => logins.token_binding.clone().into_bytes(),
             VerifiedCredential::Anonymous => Vec::new(),
         }
-    }
-
-    fn session_signing_key(&self, image: &Cluster) -> [u8; 32] {
-        image.secret().filter(|_| sessions_are_cluster_wide(image)).unwrap_or_else(|| {
-            *self.sessions.key.get_or_init(|| {
-                let mut key = [0; 32];
-                self.env.entropy.fill(&mut key);
-                key
-            })
-        })
     }
 }

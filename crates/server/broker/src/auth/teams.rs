@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use klamm_access_api::{self as api, Failure};
+use klamm_api::access::{self as api, Failure};
 use klamm_cluster::{Caps, SecurityChange, Team};
 use klamm_model::StorageClass;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use klamm_backup_api::{self as api, Failure};
+use klamm_api::backup::{self as api, Failure};
 use klamm_cluster::{Cluster, ConfigOwner, Revocations, SecurityChange, topic_config::Configs};
 use klamm_protocol::Uuid;
 

@@ -2,7 +2,7 @@
 
 use std::{ops::Range, time::Duration};
 
-use klamm_backup_api::{self as api, Failure};
+use klamm_api::backup::{self as api, Failure};
 use klamm_shard::ReadError;
 
 use super::{Caller, not_leader_failure};

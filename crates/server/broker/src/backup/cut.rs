@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
-use klamm_backup_api::{self as api, Failure};
+use klamm_api::backup::{self as api, Failure};
 use klamm_cluster::ConfigOwner;
 use klamm_model::{PartitionId, ShardId};
 use klamm_partition::MovePhase;

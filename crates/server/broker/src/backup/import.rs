@@ -5,9 +5,9 @@
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use klamm_backup_api::{self as api, Failure};
+use klamm_api::backup::{self as api, Failure};
 use klamm_group::{Commit, ConsumerHeartbeat, Event, GroupError, GroupResponse, NewOffset};
-use klamm_model::{FormatLevel, PartitionId, TopicId};
+use klamm_model::{PartitionId, TopicId};
 use klamm_partition::{Command, Move, MovePhase, MoveState, MoveStep, Reply};
 use klamm_protocol::ErrorCode;
 use klamm_records::{BatchError, Limits, ValidBatch, field, validate};
@@ -216,10 +216,7 @@ async fn restore_group_offsets(caller: &Caller, group: api::Group) -> Result<Str
             metadata: entry.metadata.into(),
         });
     }
-    if is_consumer
-        && image.format_level() >= FormatLevel::CONSUMER_GROUPS
-        && caller.service.configs.group_version() > 0
-    {
+    if is_consumer && caller.service.configs.group_version() > 0 {
         create_consumer_group(caller, &name).await?;
     }
     let commit = Commit {
@@ -230,7 +227,6 @@ async fn restore_group_offsets(caller: &Caller, group: api::Group) -> Result<Str
         retention_ms: None,
         supports_member_epochs: false,
         transaction: None,
-        keeps_write_order: false,
         offsets,
     };
     let error = match caller

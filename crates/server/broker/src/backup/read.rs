@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use klamm_backup_api::{self as api, Failure};
+use klamm_api::backup::{self as api, Failure};
 use klamm_shard::{ReadError, ReadLimits};
 
 use super::{Caller, not_leader_failure, partition_id};

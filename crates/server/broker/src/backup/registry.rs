@@ -1,10 +1,9 @@
 //! Exports and imports the schema registry, split into the pieces that the registry's own export produces.
 
 use bytes::Bytes;
-use klamm_backup_api::{self as api, Failure};
+use klamm_api::backup::{self as api, Failure};
 use klamm_cluster::Cluster;
 use klamm_env::busy;
-use klamm_model::FormatLevel;
 use klamm_registry::{Command, Outcome, names};
 use klamm_registry_api::HostError;
 
@@ -59,14 +58,6 @@ pub(super) async fn export(
         lengths: pieces.iter().map(|piece| piece.len() as u64).collect(),
     };
     Ok((reply, pieces))
-}
-
-/// Rejects a cluster whose format level does not support the registry. Without their schemas, the restored records could not be decoded.
-pub(super) fn check_level(image: &Cluster) -> Result<(), Failure> {
-    image
-        .format_level()
-        .require(FormatLevel::SCHEMA_REGISTRY, "a backup with schemas")
-        .map_err(Failure::fatal)
 }
 
 pub(super) async fn import(

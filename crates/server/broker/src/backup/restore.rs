@@ -3,20 +3,20 @@
 
 use std::collections::BTreeSet;
 
-use klamm_backup_api::{self as api, Failure};
+use klamm_api::backup::{self as api, Failure};
 use klamm_cluster::{
     Cluster, Command, ConfigChange, ConfigOwner, ConfigsChange, NewTopic, OFFSETS_PER_RESERVATION, Reply,
     SecurityChange,
     topic_config::{Configs, EXPORT_OWNER, INTERNAL_KEYS, RETENTION_PAUSE, STORAGE_CLASS},
 };
-use klamm_model::{FormatLevel, PartitionId, ProducerId, StorageClass, TopicId};
+use klamm_model::{PartitionId, ProducerId, StorageClass, TopicId};
 use klamm_protocol::ErrorCode;
 use klamm_shard::Ack;
 
 use super::{
     Caller,
     catalog::{cluster_id, retention_configs},
-    registry, share_groups, store_full_failure, tables, topic_id,
+    registry, store_full_failure, tables, topic_id,
 };
 use crate::{
     BackupService, Operation, Resource, config::group_keys::DEAD_LETTER_OWNER_KEY, observability::telemetry,
@@ -119,12 +119,6 @@ fn check_backup_contents(service: &BackupService, request: &api::BeginRestore) -
              authenticates clients, or with authorization=none if that is meant",
         ));
     }
-    if request.has_share_groups {
-        share_groups::check_level(service)?;
-    }
-    if request.has_registry {
-        registry::check_level(&service.local_shards.image.load())?;
-    }
     for topic in &request.catalog.topics {
         plan_restored_topic(service, topic)?;
     }
@@ -137,11 +131,7 @@ fn check_backup_contents(service: &BackupService, request: &api::BeginRestore) -
             topic.name
         )));
     }
-    let level = service.local_shards.image.load().format_level();
-    decode_security_changes(&request.catalog.security)?
-        .iter()
-        .try_for_each(|change| change.check_level(level))
-        .map_err(Failure::fatal)
+    decode_security_changes(&request.catalog.security).map(drop)
 }
 
 pub(super) fn check_part_size(service: &BackupService, part_bytes_max: u64) -> Result<(), Failure> {
@@ -330,10 +320,6 @@ pub(super) fn plan_restored_topic(
     configs.retain(|key, _| {
         [EXPORT_OWNER, RETENTION_PAUSE].contains(&key.as_str()) || !INTERNAL_KEYS.contains(&key.as_str())
     });
-    if image.format_level() < FormatLevel::OWNERS && configs.remove(EXPORT_OWNER).is_some() {
-        notes
-            .push(format!("the export of topic {name} has no owner: this cluster's format level is too low"));
-    }
     let has_class =
         |class: &str| StorageClass::parse(class).and_then(|class| image.first_unhomed_shard(class)).is_some();
     if let Some(class) = topic.configs.get(STORAGE_CLASS).filter(|class| !has_class(class)) {

@@ -3,9 +3,9 @@
 
 use std::ops::Range;
 
-use klamm_backup_api::{self as api, Failure};
+use klamm_api::backup::{self as api, Failure};
 use klamm_group::{DeliveryWindow, ShareGroup, ShareOperation, ShareTopic};
-use klamm_model::{FormatLevel, Offset, PartitionId, TopicId};
+use klamm_model::{Offset, PartitionId, TopicId};
 use klamm_protocol::ErrorCode;
 
 use super::topic_id;
@@ -34,18 +34,11 @@ fn export_share_partition(index: i32, window: &DeliveryWindow) -> api::SharePart
     api::SharePartition { index, start: window.start(), done: done.collect() }
 }
 
-/// Rejects a cluster whose format level does not support share groups. Without its offsets, a group would skip its unconsumed records.
-pub(super) fn check_level(service: &BackupService) -> Result<(), Failure> {
-    let level = service.local_shards.image.load().format_level();
-    level.require(FormatLevel::SHARE_GROUPS, "a backup with share groups").map_err(Failure::fatal)
-}
-
 pub(super) async fn import(
     service: &BackupService,
     group: &str,
     topics: &[api::ShareTopic],
 ) -> Result<(), Failure> {
-    check_level(service)?;
     let all = positions(service, group, topics)?;
     for batch in split_into_journal_records(all) {
         if let Err((code, reason)) =

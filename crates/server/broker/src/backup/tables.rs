@@ -5,7 +5,7 @@ use std::{ops::Range, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use klamm_backup_api::{self as api, Failure};
+use klamm_api::backup::{self as api, Failure};
 
 use super::Caller;
 use crate::{BackupService, Operation, Resource};

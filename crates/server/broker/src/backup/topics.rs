@@ -3,7 +3,7 @@
 //! Invariant: a topic is marked as restoring before it is created, and is never marked again once the mark is cleared. So no client has
 //! written to a partition that an import replaces.
 
-use klamm_backup_api::{self as api, Failure};
+use klamm_api::backup::{self as api, Failure};
 use klamm_cluster::{Command, NewTopic};
 use klamm_model::TopicId;
 use klamm_protocol::ErrorCode;

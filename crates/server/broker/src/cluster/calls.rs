@@ -57,43 +57,43 @@ klamm_peer::calls! {
         /// To any broker: handle a client's request.
         ForwardToBroker = 27: ForwardedRequest => ResponseAction,
         /// To the target shard's owner: copy the next batches from the source shard, which is the second one. The response has the next
-        /// offset and the bytes copied, or None if the source is unreachable. Since format level 2.
+        /// offset and the bytes copied, or None if the source is unreachable.
         PullBatches = 32: (ShardId, ShardId, MoveCopyCursor) => Option<(Offset, usize)>,
-        /// To the source shard's owner: return the first offset to copy, and the high watermark. Since format level 2.
+        /// To the source shard's owner: return the first offset to copy, and the high watermark.
         GetOffsetRange = 33: (ShardId, PartitionId) => (Offset, Offset),
         /// To a broker in a consumer's rack: start a read replica.
         StartReadReplica = 48: StartReadReplicaRequest => (),
         /// To a shard's owner, from a read replica: return the slot up to which the journal is durable.
         PollDurable = 49: ReplicaPollRequest => DurableSlot,
-        /// To the coordinator of a share group: acquire and acknowledge records. Since format level 2.
+        /// To the coordinator of a share group: acquire and acknowledge records.
         DeliverShares = 50: DeliveryRequest => Vec<Delivered>,
-        /// To a leader: return the log start and high watermark of the given partitions. Since format level 2.
+        /// To a leader: return the log start and high watermark of the given partitions.
         GetLogRanges = 51: Repeated<PartitionId> => Repeated<(PartitionId, Offset, Offset)>,
-        /// To the controller: decide a command of the schema registry. Since format level 2.
+        /// To the controller: decide a command of the schema registry.
         SubmitToRegistry = 52: klamm_registry::Command => RegistryDecision,
-        /// To the controller: return a revision of the schema registry that includes all acknowledged changes. Since format level 2.
+        /// To the controller: return a revision of the schema registry that includes all acknowledged changes.
         GetRegistryRevision = 53: () => u64,
-        /// To the controller: end a console session. Since format level 3.
+        /// To the controller: end a console session.
         EndSession = 54: SecurityChange => (),
-        /// To any broker, from the controller: return a `Reading` of the history, in Protobuf. Since format level 3.
+        /// To any broker, from the controller: return a `Reading` of the history, in Protobuf.
         ReadCounters = 55: () => Bytes,
-        /// To any broker: return the history's points that are younger than so many milliseconds, each in Protobuf. Since format level 3.
+        /// To any broker: return the history's points that are younger than so many milliseconds, each in Protobuf.
         CopyHistory = 56: u64 => Repeated<Bytes>,
         /// To a shard's owner, from a proxy: append staged batches. The response has the outcome of each, and the milliseconds within which
-        /// the next call reaches the owner's next bundle. Since format level 3.
+        /// the next call reaches the owner's next bundle.
         AppendStaged = 57: StagedReference => (Bytes, u32),
-        /// To a shard's owner, from a proxy: copy a share group's dead letters of a partition. Since format level 3.
+        /// To a shard's owner, from a proxy: copy a share group's dead letters of a partition.
         CopyDeadLetters = 58: (String, PartitionId) => (),
         /// To a shard's owner, from a proxy without a read replica: return a share group's readable offsets in these partitions, and its
-        /// reset offset in those that are flagged. Since format level 3.
+        /// reset offset in those that are flagged.
         DescribeShareLogs = 59: (String, Repeated<(PartitionId, bool)>) => Raw,
-        /// Likewise: read the records of a partition that the proxy can offer to a share group. Since format level 3.
+        /// Likewise: read the records of a partition that the proxy can offer to a share group.
         ReadShareOffer = 60: (PartitionId, Raw) => Raw,
-        /// To any broker: return the bytes, or the number of groups or producers, that it holds for each of these names. Since format level 4.
+        /// To any broker: return the bytes, or the number of groups or producers, that it holds for each of these names.
         MeasureNames = 61: Repeated<NameSelector> => Repeated<u64>,
-        /// Like `AppendStaged`, from a proxy whose put budget is yielding to a client. Since format level 4.
+        /// Like `AppendStaged`, from a proxy whose put budget is yielding to a client.
         AppendStagedForHeld = 62: StagedReference => (Bytes, u32),
-        /// Like `DeliverShares`, for a group with a retry backoff. Since format level 4.
+        /// Like `DeliverShares`, for a group with a retry backoff.
         DeliverSharesWithBackoff = 63: (DeliveryRequest, RetryBackoff) => Vec<Delivered>,
         /// To the controller: move these forks out of a shard. It needs no format level: a controller that lacks it refuses, and is asked again.
         SeparateForks = 64: (ShardId, Repeated<PartitionId>) => (),

@@ -2,7 +2,7 @@
 
 use klamm_cluster::{Effect, EffectKind};
 use klamm_group::{Command as GroupCommand, Reply as GroupReply, Request};
-use klamm_model::{FormatLevel, Offset, PartitionId, ProducerId, ShardId, TopicId};
+use klamm_model::{Offset, PartitionId, ProducerId, ShardId, TopicId};
 use klamm_partition::{Command, Fork, Move, MoveStep, Reply};
 use klamm_peer::PeerError;
 use klamm_shard::{Ack, ShardError};
@@ -53,20 +53,18 @@ impl LocalShards {
         };
         let commands = match &effect.kind {
             EffectKind::DeleteOffsets(name) => {
-                let (id, mut requests) = (effect.topic, Vec::new());
+                let id = effect.topic;
                 // Delete the pending offsets first, so that no transaction commits them between the two requests.
-                if self.image.load().format_level() >= FormatLevel::FORGET_PENDING_OFFSETS {
-                    requests.push(Request::DeletePendingOffsets { topic: name.clone(), id });
-                }
-                requests.push(Request::DeleteTopicOffsets { topic: name.clone(), id });
+                let requests = [
+                    Request::DeletePendingOffsets { topic: name.clone(), id },
+                    Request::DeleteTopicOffsets { topic: name.clone(), id },
+                ];
                 let groups = self.groups().get(&effect.shard).cloned().ok_or(ShardError::NotServing)?;
                 groups.shard.ready().await.map_err(|_| ShardError::NotServing)?;
                 let _held = self.held_clients().hold("");
                 let submit =
                     |request| submit_group_command(&groups.shard, GroupCommand { epoch: None, request });
-                for reply in
-                    futures_util::future::join_all(Vec::from_iter(requests.into_iter().map(submit))).await
-                {
+                for reply in futures_util::future::join_all(requests.map(submit)).await {
                     if matches!(reply?, GroupReply::Full) {
                         return Err(EffectError::Full);
                     }

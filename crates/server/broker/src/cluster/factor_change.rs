@@ -42,7 +42,7 @@ impl<'a> FactorChange<'a> {
         requested: &ReassignableTopic<'_>,
         is_allowed: bool,
     ) -> Result<Option<Self>, TopicError> {
-        if !incoming.service.controller.supports_replication_factor(topic.class) {
+        if !topic.class.has_replicas() {
             return Ok(None);
         }
         let (name, current) = (&topic.name, topic.pool().replicas);

@@ -5,7 +5,7 @@
 //! fork.
 
 use klamm_cluster::{Cluster, Command, NewTopic, Pool, Topic, topic_config::REPLICATION_FACTOR};
-use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
+use klamm_model::{BrokerId, ShardId};
 use klamm_protocol::ErrorCode;
 use klamm_shard::{Ack, ShardError};
 
@@ -24,17 +24,10 @@ fn matches_factor(image: &Cluster, topic: &Topic, index: usize, length: usize) -
 }
 
 impl ControllerService {
-    /// Whether topics of this storage class can choose their replication factor.
-    pub(crate) fn supports_replication_factor(&self, class: StorageClass) -> bool {
-        class.has_replicas()
-            && self.local_shards.image.load().format_level() >= FormatLevel::REPLICATION_FACTORS
-    }
-
     /// Sets a new topic's replication factor to the requested one. Without a request, the factor in its configurations applies, or else the
     /// default.
     pub(crate) fn set_replication_factor(&self, new: &mut NewTopic, requested: Option<usize>) {
-        if !self.supports_replication_factor(new.class)
-            || (requested.is_none() && new.configs.contains_key(REPLICATION_FACTOR))
+        if !new.class.has_replicas() || (requested.is_none() && new.configs.contains_key(REPLICATION_FACTOR))
         {
             return;
         }
@@ -52,7 +45,7 @@ impl ControllerService {
         requested: usize,
     ) -> Result<(), (ErrorCode, String)> {
         let configured = new.pool().replicas;
-        if !self.supports_replication_factor(new.class) || configured == Pool::replicas_for(requested) {
+        if !new.class.has_replicas() || configured == Pool::replicas_for(requested) {
             return Ok(());
         }
         let reason = format!(
@@ -65,7 +58,7 @@ impl ControllerService {
     /// don't know, whereas the users of Klamm's own clients mean the change.
     pub(crate) fn check_factor_deletion(&self, topic: &Topic, client: &ClientId) -> Result<(), TopicError> {
         let (replicas, default) = (topic.pool().replicas, ShardId::REPLICAS_DEFAULT);
-        if replicas == default || is_klamm_client(client) || !self.supports_replication_factor(topic.class) {
+        if replicas == default || is_klamm_client(client) || !topic.class.has_replicas() {
             return Ok(());
         }
         let reason = format!(
@@ -79,7 +72,7 @@ impl ControllerService {
     pub(crate) fn check_new_replica_list(&self, topic: &Topic, list: &[BrokerId]) -> Result<(), TopicError> {
         let image = self.local_shards.image.load();
         let (factor, requested) = (topic.pool().replicas, list.len());
-        if !self.supports_replication_factor(topic.class) || matches_factor(&image, topic, 0, requested) {
+        if !topic.class.has_replicas() || matches_factor(&image, topic, 0, requested) {
             return Ok(());
         }
         Err(inconsistent_replica_list(requested, factor))
@@ -92,7 +85,7 @@ impl ControllerService {
     }
 
     pub(crate) async fn add_homed_shards(&self, pool: Pool, homes: Vec<BrokerId>) -> Result<(), ShardError> {
-        if homes.is_empty() || !self.supports_replication_factor(pool.class) {
+        if homes.is_empty() || !pool.class.has_replicas() {
             return Ok(());
         }
         let commands: Vec<_> = homes.into_iter().map(|home| Command::EnsureHomedShard(pool, home)).collect();

@@ -80,8 +80,6 @@ impl ControllerService {
         }
         let configs =
             topic_config::check(&configs).map_err(|error| (ErrorCode::INVALID_CONFIG, error.to_string()))?;
-        let allowed = self.local_shards.image.load().check_config_levels(&Configs::new(), &configs);
-        allowed.map_err(|error| (ErrorCode::INVALID_CONFIG, error.to_string()))?;
         let class = topic_configs::storage_class(&configs, class);
         let id = TopicId(self.env.entropy.bytes16());
         Ok(NewTopic { name, id, partitions, class, configs })

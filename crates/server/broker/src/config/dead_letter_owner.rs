@@ -3,7 +3,6 @@
 //! The owner is an entry in the group's stored configuration that clients can neither see nor change.
 
 use klamm_cluster::{ConfigChange, ConfigsChange, topic_config::Configs};
-use klamm_model::FormatLevel;
 use klamm_protocol::ErrorCode;
 
 use super::{
@@ -83,9 +82,5 @@ fn owner_after_change(
         let reason = "Copying records into dead letters needs the right Read on the group.".to_owned();
         return Err((ErrorCode::GROUP_AUTHORIZATION_FAILED, reason));
     }
-    Ok(incoming.requests.access.new_owner_since(
-        FormatLevel::DEAD_LETTER_OWNERS,
-        &incoming.principal,
-        incoming.peer.ip(),
-    ))
+    Ok(incoming.requests.access.new_owner(&incoming.principal, incoming.peer.ip()))
 }

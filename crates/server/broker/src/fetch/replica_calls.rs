@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use klamm_cluster::{BrokerStatus, Cluster};
-use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
+use klamm_model::{BrokerId, ShardId, StorageClass};
 
 /// The owner responds to a poll after this time, even if no new entry became durable.
 pub(crate) const LONG_POLL_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -22,7 +22,5 @@ pub(crate) fn can_follow(image: &Cluster, shard: ShardId, broker: BrokerId) -> b
             true
         }
     };
-    has_data
-        && image.format_level() >= FormatLevel::FOLLOWER_FETCH
-        && image.broker(broker).is_some_and(|known| known.status == BrokerStatus::Live)
+    has_data && image.broker(broker).is_some_and(|known| known.status == BrokerStatus::Live)
 }

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use klamm_cluster::Cluster;
 use klamm_env::LogLimit;
-use klamm_model::{BrokerId, FormatLevel, ShardId};
+use klamm_model::{BrokerId, ShardId};
 use klamm_peer::Refusal;
 use klamm_shard::ShardState;
 use parking_lot::Mutex;
@@ -106,14 +106,6 @@ impl FetchService {
         let (image, selector, now) =
             (self.local_shards.image.load(), &self.replica_selector, self.env.clock.monotonic());
         let peers = self.local_shards.peers()?;
-        if let Err(error) =
-            image.format_level().require(FormatLevel::FOLLOWER_FETCH, "replica.selector.class")
-        {
-            if selector.warnings.allows(now) {
-                tracing::warn!("consumers fetch from leaders: {error}");
-            }
-            return None;
-        }
         let mut candidates = self.possible_followers(&image, shard, rack);
         candidates.retain(|id| !self.local_shards.is_broker_down(*id));
         if let Some(follower) = selector.serving(shard, &candidates, now) {

@@ -76,7 +76,6 @@ pub(crate) async fn handle<'a>(
             retention_ms: Some(request.retention_time_ms).filter(|ms| *ms >= 0),
             supports_member_epochs: incoming.version >= GROUP_NOT_FOUND_ERROR_SINCE,
             transaction: None,
-            keeps_write_order: false,
             offsets: offsets.into_values().collect(),
         };
         let results = commit_offsets(incoming, commit).await;

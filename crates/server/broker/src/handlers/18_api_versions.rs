@@ -24,10 +24,10 @@ const ANY_NODE: i32 = -1;
 /// The private APIs that are advertised only to one client id, each with its key and version.
 const PRIVATE_APIS: [(&str, (i16, i16)); 6] = [
     (crate::operations::CLIENT_ID, crate::operations::API),
-    (klamm_backup_api::CLIENT_ID, (klamm_backup_api::API_KEY, klamm_backup_api::API_VERSION)),
+    (klamm_api::backup::CLIENT_ID, (klamm_api::backup::API_KEY, klamm_api::backup::API_VERSION)),
     (snapshot::CLIENT_ID, snapshot::API),
     (mirror::wire::CLIENT_ID, mirror::wire::API),
-    (klamm_access_api::CLIENT_ID, klamm_access_api::API),
+    (klamm_api::access::CLIENT_ID, klamm_api::access::API),
     (iceberg::CLIENT_ID, iceberg::API),
 ];
 
@@ -92,7 +92,7 @@ fn check_cluster_and_node_id(
 fn supported_features<'a>(incoming: &Routed<'_, ConfigService>) -> Vec<SupportedFeatureKey<'a>> {
     let image = incoming.service.local_shards.image.load();
     let own = image.broker(incoming.service.config.id).map(|own| own.registration.format_levels());
-    let (min, max) = own.unwrap_or(FormatLevel::FIRST..=FormatLevel::NEWEST).into_inner();
+    let (min, max) = own.unwrap_or(FormatLevel::OLDEST_SERVED..=FormatLevel::NEWEST).into_inner();
     let mut features = vec![SupportedFeatureKey {
         name: FormatLevel::FEATURE.into(),
         min_version: min.0,
@@ -131,23 +131,17 @@ pub(crate) struct Feature {
     pub(crate) name: &'static str,
     /// The highest supported level. It is also the finalized level, unless an operator lowers that.
     pub(crate) level_max: i16,
-    /// The format level that the feature requires. Below it, the feature is at level 0.
-    pub(crate) format_level_min: FormatLevel,
 }
 
 /// At level 1, groups may use the consumer protocol.
-const GROUP_VERSION: Feature =
-    Feature { name: "group.version", level_max: 1, format_level_min: FormatLevel::CONSUMER_GROUPS };
+const GROUP_VERSION: Feature = Feature { name: "group.version", level_max: 1 };
 /// Level 1 enables share groups, and level 2 their dead-letter topics.
-const SHARE_VERSION: Feature =
-    Feature { name: "share.version", level_max: 2, format_level_min: FormatLevel::SHARE_GROUPS };
+const SHARE_VERSION: Feature = Feature { name: "share.version", level_max: 2 };
 /// Level 1 enables streams groups.
-const STREAMS_VERSION: Feature =
-    Feature { name: "streams.version", level_max: 1, format_level_min: FormatLevel::STREAMS_GROUPS };
+const STREAMS_VERSION: Feature = Feature { name: "streams.version", level_max: 1 };
 /// At level 2, the producer epoch is bumped with each transaction, and a batch adds its partition to the transaction implicitly. The broker
 /// serves clients of all levels, whichever level is finalized.
-const TRANSACTION_VERSION: Feature =
-    Feature { name: "transaction.version", level_max: 2, format_level_min: FormatLevel::FIRST };
+const TRANSACTION_VERSION: Feature = Feature { name: "transaction.version", level_max: 2 };
 /// The Kafka features that Klamm supports.
 pub(crate) const FEATURES: [Feature; 4] =
     [GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION];
@@ -158,9 +152,6 @@ impl ConfigService {
     /// Returns the finalized level of a feature.
     pub(crate) fn feature_level(&self, feature: Feature) -> i16 {
         let image = self.local_shards.image.load();
-        if image.format_level() < feature.format_level_min {
-            return 0;
-        }
         let overrides = image.configs_of(&ConfigOwner::Features);
         overrides.get(feature.name).and_then(|level| level.parse().ok()).unwrap_or(feature.level_max)
     }

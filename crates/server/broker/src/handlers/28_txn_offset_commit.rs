@@ -4,7 +4,6 @@
 
 use indexmap::IndexMap;
 use klamm_group::{Commit, NewOffset, Transaction};
-use klamm_model::FormatLevel;
 use klamm_protocol::{
     ErrorCode, TxnOffsetCommitRequest, TxnOffsetCommitResponse, Uuid,
     txn_offset_commit::{TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic},
@@ -97,8 +96,6 @@ pub(crate) async fn handle<'a>(
                     retention_ms: None,
                     supports_member_epochs: by_id,
                     transaction: Some(Transaction { producer: producer.id, number }),
-                    keeps_write_order: incoming.service.local_shards.image.load().format_level()
-                        >= FormatLevel::OFFSET_ORDER,
                     offsets: offsets.into_values().collect(),
                 };
                 commit_offsets(incoming, commit).await

@@ -30,8 +30,6 @@ use crate::{
 const UNKNOWN_CAPACITY: i64 = -1;
 /// The version in which a follower asks a leader. Every release serves it.
 const LEADER_QUERY_VERSION: i16 = 4;
-/// The client id of Klamm's command line. Up to 0.1.2 it expects each partition once, and `klamm topic move` would otherwise wait forever.
-const COMMAND_LINE_CLIENT_ID: &str = "klamm";
 
 /// The leaders' entries for the partitions that this broker follows: the current replica, and the future replica of a move.
 type FollowedPartitions = BTreeMap<PartitionId, Vec<DescribeLogDirsPartition>>;
@@ -54,10 +52,7 @@ pub(crate) async fn handle<'a>(
     });
     let image = service.local_shards.image.load();
     let selected = select_partitions(&image, requested.as_ref());
-    let followed = match &*incoming.client.name {
-        COMMAND_LINE_CLIENT_ID => FollowedPartitions::new(),
-        _ => describe_followed_partitions(incoming, &image, &selected).await,
-    };
+    let followed = describe_followed_partitions(incoming, &image, &selected).await;
     let mut results = Vec::new();
     for (class, name) in &service.config.log_dirs {
         let topics = describe_topics(service, &image, *class, name, &selected, &followed);

@@ -96,9 +96,7 @@ fn revocation(
     if Mechanism::ALL.into_iter().any(keeps) || principal == Principal::anonymous() {
         return Ok(Vec::new());
     }
-    let mut revocation = incoming.service.revocation_of(image, principal.as_str(), &incoming.principal)?;
-    revocation.retain(|change| change.check_level(image.format_level()).is_ok());
-    Ok(revocation)
+    incoming.service.revocation_of(image, principal.as_str(), &incoming.principal)
 }
 
 fn mechanism(change: &SecurityChange) -> Option<Mechanism> {

@@ -40,7 +40,7 @@ pub(crate) async fn handle<'a>(
         return Ok(error_response(with_default_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)));
     }
     let updates = request.feature_updates;
-    let mut refused = updates.iter().find_map(|update| check_update(incoming, update, &updates).err());
+    let mut refused = updates.iter().find_map(|update| check_update(incoming, update).err());
     if refused.is_none() && !request.validate_only {
         refused = apply(incoming, &updates).await.err();
     }
@@ -62,11 +62,10 @@ pub(crate) async fn handle<'a>(
     })
 }
 
-/// Validates one feature update. `all` holds all updates of the request, including this one.
+/// Validates one feature update.
 fn check_update(
     incoming: &Routed<'_, MetadataService>,
     update: &FeatureUpdateKey<'_>,
-    all: &[FeatureUpdateKey<'_>],
 ) -> Result<(), Refusal> {
     let (feature, requested_level) = (&update.feature, update.max_version_level);
     let refuse = |reason: &str| Err(invalid_update(feature, requested_level, reason));
@@ -105,16 +104,7 @@ fn check_update(
         () if requested_level > current_level && upgrade_type != UPGRADE_TYPE_UPGRADE => {
             refuse("Can't downgrade to a newer version.")
         }
-        () if requested_level == 0 => Ok(()),
-        () => {
-            // The same request may raise the format level, which is applied first.
-            let raises = all.iter().filter(|other| other.feature == FormatLevel::FEATURE);
-            let level =
-                raises.map(|other| FormatLevel(other.max_version_level)).fold(image.format_level(), Ord::max);
-            level
-                .require(known.format_level_min, known.name)
-                .map_err(|error| invalid_update(feature, requested_level, &error.to_string()))
-        }
+        () => Ok(()),
     }
 }
 

@@ -1,5 +1,5 @@
 //! ConsumerGroupHeartbeat v0-1 (KIP-848). v1: regular expressions, and the client generates its member id (KIP-1082). The API requires
-//! format level 2 and the feature `group.version`.
+//! the feature `group.version`.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use klamm_group::{
     Assignor, ConsumerConfig, ConsumerHeartbeat, Event, GroupResponse, LEAVE_EPOCH, Partitions,
     STATIC_LEAVE_EPOCH, TOPICS_MAX,
 };
-use klamm_model::{FormatLevel, PartitionId, TopicId};
+use klamm_model::{PartitionId, TopicId};
 use klamm_protocol::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, ErrorCode, Str, Uuid,
     consumer_group_heartbeat::{Assignment, RequestTopicPartitions, ResponseTopicPartitions},
@@ -111,15 +111,11 @@ async fn heartbeat<'a>(
 pub(crate) fn check_consumer_protocol_enabled(
     incoming: &Routed<'_, CoordinatorService>,
 ) -> Result<(), Refusal> {
-    let level = incoming.service.local_shards.image.load().format_level();
-    let message = match level.require(FormatLevel::CONSUMER_GROUPS, "group.protocol=consumer") {
-        Err(error) => error.to_string(),
-        Ok(()) if incoming.service.configs.group_version() == 0 => {
-            "group.protocol=consumer needs group.version 1".to_owned()
-        }
-        Ok(()) => return Ok(()),
-    };
-    Err((ErrorCode::UNSUPPORTED_VERSION, Some(message)))
+    if incoming.service.configs.group_version() == 0 {
+        let message = "group.protocol=consumer needs group.version 1".to_owned();
+        return Err((ErrorCode::UNSUPPORTED_VERSION, Some(message)));
+    }
+    Ok(())
 }
 
 fn authorize(

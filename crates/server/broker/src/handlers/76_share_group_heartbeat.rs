@@ -1,4 +1,4 @@
-//! ShareGroupHeartbeat v1 (KIP-932). Like all APIs of share groups, it needs format level 2 and the feature `share.version`.
+//! ShareGroupHeartbeat v1 (KIP-932). Like all APIs of share groups, it needs the feature `share.version`.
 
 use std::sync::Arc;
 

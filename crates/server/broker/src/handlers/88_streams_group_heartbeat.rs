@@ -1,11 +1,10 @@
-//! StreamsGroupHeartbeat v0-1 (KIP-1071). v1: the acceptable recovery lag, and the status for missing client tags. The API requires format
-//! level 3 and the feature `streams.version`. Left out, as in Kafka 4.4: regular expressions for source topics, updates of the topology,
+//! StreamsGroupHeartbeat v0-1 (KIP-1071). v1: the acceptable recovery lag, and the status for missing client tags. The API requires
+//! the feature `streams.version`. Left out, as in Kafka 4.4: regular expressions for source topics, updates of the topology,
 //! and warm-up tasks.
 
 use std::time::Duration;
 
 use klamm_group::{Event, GroupResponse, StreamsConfig, StreamsResponse, StreamsStatus, Tasks, TopicProblem};
-use klamm_model::FormatLevel;
 use klamm_protocol::{
     ErrorCode, Str, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
     streams_group_heartbeat::{Status, TaskIds},
@@ -95,15 +94,11 @@ async fn heartbeat(
 pub(crate) fn check_streams_protocol_enabled(
     incoming: &Routed<'_, CoordinatorService>,
 ) -> Result<(), Refusal> {
-    let level = incoming.service.local_shards.image.load().format_level();
-    let message = match level.require(FormatLevel::STREAMS_GROUPS, "group.protocol=streams") {
-        Err(error) => error.to_string(),
-        Ok(()) if incoming.service.configs.streams_version() == 0 => {
-            "group.protocol=streams needs streams.version 1, and streams in group.coordinator.rebalance.protocols".to_owned()
-        }
-        Ok(()) => return Ok(()),
-    };
-    Err((ErrorCode::UNSUPPORTED_VERSION, Some(message)))
+    if incoming.service.configs.streams_version() == 0 {
+        let message = "group.protocol=streams needs streams.version 1, and streams in group.coordinator.rebalance.protocols";
+        return Err((ErrorCode::UNSUPPORTED_VERSION, Some(message.to_owned())));
+    }
+    Ok(())
 }
 
 /// Builds the response to an accepted heartbeat, and starts the creation of missing internal topics.

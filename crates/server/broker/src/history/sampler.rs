@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join, join_all};
 use klamm_cluster::ShardRole;
-use klamm_model::{BrokerId, FormatLevel, PartitionId};
+use klamm_model::{BrokerId, PartitionId};
 use klamm_peer::Repeated;
 use klamm_protocol::ApiKey;
 use klamm_shard::ShardState;
@@ -158,9 +158,6 @@ async fn run(service: Weak<MonitoringService>, interval: Duration) {
         let live = image.brokers().filter(|one| one.is_live()).map(|one| one.registration.id);
         let others: Vec<_> = live.filter(|id| *id != service.config.id).collect();
         let before = previous.take();
-        if !others.is_empty() && image.format_level() < FormatLevel::METRICS_HISTORY {
-            continue;
-        }
         for id in &others {
             let is_empty = service.history.lock().points.is_empty();
             if is_empty || image.controller() == Some(*id) {

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use klamm_model::{FormatLevel, PartitionId, ShardId, StorageClass};
+use klamm_model::{PartitionId, ShardId, StorageClass};
 use klamm_security::ResourceType;
 
 use crate::{
@@ -157,7 +157,6 @@ impl MonitoringService {
             held_client: self.local_shards.held_clients().most_held(),
             puts_per_second_max: store.map_or(0.0, |store| puts_per_second(store.shortest_put_interval)),
             is_restricted: !self.may_describe_every(principal, from, ResourceType::Topic),
-            needs_upgrade: image.format_level() < FormatLevel::BUNDLES,
             ..BrokerUsage::default()
         };
         let has_journal_store = image.has_journal_store();

@@ -9,7 +9,7 @@ use std::{
 use futures_util::future::join_all;
 use klamm_cluster::{Team, Topic};
 use klamm_env::StateKind;
-use klamm_model::{BrokerId, FormatLevel, PartitionId};
+use klamm_model::{BrokerId, PartitionId};
 use klamm_peer::Repeated;
 use tokio::time::sleep;
 
@@ -133,9 +133,6 @@ impl LimitService {
         let (image, names, peers, mut calls) = (&image, &names, &peers, Vec::new());
         for id in image.live_brokers_from(0).filter(|id| *id != self.config.id) {
             calls.push(async move {
-                if image.format_level() < FormatLevel::TEAM_CAPS {
-                    return (id, None);
-                }
                 (
                     id,
                     peers

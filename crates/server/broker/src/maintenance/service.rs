@@ -53,8 +53,7 @@ impl MaintenanceService {
         }
     }
 
-    /// Returns when and how these jobs remove a topic's records, or None if there is no such topic. It is not a stable interface.
-    #[doc(hidden)]
+    /// Returns when and how these jobs remove a topic's records, or None if there is no such topic.
     pub fn lifetime_of(&self, topic: TopicId) -> Option<Lifetime> {
         let (image, tunables) = (self.local_shards.image.load(), self.configs.tunables());
         let log = tunables.log.with(&image.topic(topic)?.configs);

@@ -5,7 +5,7 @@ use klamm_cluster::{
     OFFSETS_PER_RESERVATION, Reply,
     topic_config::{Configs, EXPORT_OWNER, InvalidConfigs},
 };
-use klamm_model::{LevelTooLow, Offset, PartitionId, TopicId};
+use klamm_model::{Offset, PartitionId, TopicId};
 use klamm_shard::{Ack, ShardError};
 
 use super::Host;
@@ -26,9 +26,6 @@ pub enum ChangeError {
     /// The topic's new configuration is invalid.
     #[error("{0}")]
     InvalidConfigs(InvalidConfigs),
-    /// The cluster's format level is too low for mirrors.
-    #[error("{0}")]
-    LevelTooLow(LevelTooLow),
     /// This broker is no longer the controller.
     #[error("the controller has changed")]
     NotController,
@@ -198,7 +195,6 @@ fn reply_to_result(reply: Reply) -> Result<(), ChangeError> {
     match reply {
         Reply::Done | Reply::Mirrored(true) | Reply::Configured(Ok(())) => Ok(()),
         Reply::Configured(Err(ConfigError::Invalid(error))) => Err(ChangeError::InvalidConfigs(error)),
-        Reply::LevelTooLow(error) => Err(ChangeError::LevelTooLow(error)),
         Reply::Full => Err(ChangeError::MetadataFull),
         _ => Err(ChangeError::Conflict),
     }

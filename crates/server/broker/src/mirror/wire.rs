@@ -1,4 +1,4 @@
-//! The server side of the private API for mirrors. `klamm-mirror-api` documents the frames and has the client side.
+//! The server side of the private API for mirrors. `klamm_api::mirror` documents the frames and has the client side.
 
 use bytes::Bytes;
 

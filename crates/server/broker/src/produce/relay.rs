@@ -15,7 +15,7 @@ use std::{
 
 use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesOrdered};
 use klamm_machine::Corrupt;
-use klamm_model::{BrokerId, Bug, FormatLevel, planted};
+use klamm_model::{BrokerId, Bug, planted};
 use klamm_peer::PeerError;
 use klamm_protocol::ErrorCode;
 use klamm_shard::{Admission, BlobError, StagingWriter};
@@ -220,14 +220,13 @@ impl Lane {
             let reference = StagedReference { lane: self.id, number, completed, location, checksum };
             let (peers, image) = (service.local_shards.peers(), service.local_shards.image.load());
             let peers = peers.ok_or(RelayError::OwnerGone)?;
-            let (response, next_call_ms) =
-                if is_held && image.format_level() >= FormatLevel::HELD_STAGED_CALLS {
-                    peers
-                        .call_or_relay(AppendStagedForHeld, &image, self.key.0, &reference, APPEND_TIMEOUT)
-                        .await?
-                } else {
-                    peers.call_or_relay(AppendStaged, &image, self.key.0, &reference, APPEND_TIMEOUT).await?
-                };
+            let (response, next_call_ms) = if is_held {
+                peers
+                    .call_or_relay(AppendStagedForHeld, &image, self.key.0, &reference, APPEND_TIMEOUT)
+                    .await?
+            } else {
+                peers.call_or_relay(AppendStaged, &image, self.key.0, &reference, APPEND_TIMEOUT).await?
+            };
             drop(staged);
             if let Some(staging) = service.process.staging() {
                 staging.align_next_bundle(Duration::from_millis(next_call_ms.into()));

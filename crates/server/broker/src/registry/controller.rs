@@ -1,4 +1,4 @@
-//! The schema registry's calls to the controller, which may be this broker, and their handlers. They exist since format level 2.
+//! The schema registry's calls to the controller, which may be this broker, and their handlers.
 //!
 //! Contract: both calls yield a registry revision, and return once this broker's image has reached it. They are retried for up to
 //! [`RETRY_TIMEOUT`], also across a controller change, so a command may be decided twice.
@@ -32,8 +32,6 @@ enum ControllerCallError {
     ControllerChanged,
     #[error("the controller may have changed: {0}")]
     Unproven(ShardError),
-    #[error("this broker is cut off")]
-    CutOff,
     #[error(transparent)]
     Shard(#[from] ShardError),
     #[error(transparent)]
@@ -69,8 +67,6 @@ impl RegistryService {
     /// Submits a registry command to the controller. On return, this broker's image has the change, or the state that caused its refusal.
     /// So do the images of the other brokers, unless they are lagging.
     pub(crate) async fn submit_to_registry(&self, command: Command) -> Result<Outcome, HostError> {
-        let allowed = self.local_shards.image.load().check_registry_level();
-        allowed.map_err(|error| HostError::Refused(error.to_string()))?;
         let decided =
             retry_until_timeout(|| self.try_submit(&command), "the change may have been made; try again")
                 .await?;
@@ -103,11 +99,6 @@ impl RegistryService {
     async fn try_catch_up_with_registry(&self) -> Result<(), ControllerCallError> {
         if self.local_shards.cluster().is_ok() {
             return self.confirmed_registry_revision().await.map(drop);
-        }
-        // Below the registry's format level, the registry is empty and the controller may not know this call. Raising the level waits for
-        // all connected brokers, so this broker's level is current unless it is cut off.
-        if self.local_shards.image.load().check_registry_level().is_err() {
-            return if self.local_shards.is_cut_off() { Err(ControllerCallError::CutOff) } else { Ok(()) };
         }
         let revision = self.call_controller(GetRegistryRevision, &()).await?;
         self.await_registry_revision(revision).await;
@@ -162,7 +153,6 @@ impl RegistryService {
                 self.metadata.followers.await_propagation(cluster.durable()).await;
                 RegistryDecision::Applied { outcome, revision }
             }
-            Reply::LevelTooLow(error) => RegistryDecision::Refused(error.to_string()),
             Reply::Full => {
                 RegistryDecision::Refused("the store of the cluster's metadata is full; make room".to_owned())
             }

@@ -6,7 +6,6 @@
 use std::{cell::Cell, net::SocketAddr, sync::Arc};
 
 use async_trait::async_trait;
-use klamm_model::FormatLevel;
 use klamm_protocol::Uuid;
 use klamm_registry::{Command, Outcome, Registry};
 use klamm_registry_api::{Action, BODY_BYTES_MAX, Host, HostError, Request, Response, SchemaCache};
@@ -159,12 +158,6 @@ impl Host for Caller {
             change,
             subject,
         );
-    }
-
-    fn check_strictness_supported(&self) -> Result<(), HostError> {
-        let level = self.service.local_shards.image.load().format_level();
-        let required = level.require(FormatLevel::SCHEMA_STRICTNESS, "the setting validateNewSchemas");
-        required.map_err(|error| HostError::Refused(error.to_string()))
     }
 
     fn now_ms(&self) -> i64 {

@@ -4,7 +4,7 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use klamm_access_api::{CONNECTION_TOPICS_MAX, Rates};
+use klamm_api::access::{CONNECTION_TOPICS_MAX, Rates};
 use klamm_model::TopicId;
 use klamm_protocol::ErrorCode;
 use parking_lot::Mutex;

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use klamm_group::{Event, GroupId, GroupResponse, HeartbeatResponse, MemberId, ShareOperation};
-use klamm_model::{FormatLevel, Offset, PartitionId};
+use klamm_model::{Offset, PartitionId};
 use klamm_protocol::{ErrorCode, Str};
 
 use super::{
@@ -31,13 +31,8 @@ pub(crate) fn check_share_access(
     operation: Operation,
     group: &str,
 ) -> Result<(), Refusal> {
-    let level = incoming.service.local_shards.image.load().format_level();
-    let unsupported = |message: String| (ErrorCode::UNSUPPORTED_VERSION, Some(message));
-    level
-        .require(FormatLevel::SHARE_GROUPS, "a share group")
-        .map_err(|error| unsupported(error.to_string()))?;
     if incoming.service.configs.share_version() == 0 {
-        return Err(unsupported("a share group needs share.version 1".to_owned()));
+        return Err((ErrorCode::UNSUPPORTED_VERSION, Some("a share group needs share.version 1".to_owned())));
     }
     match incoming.authorize(operation, Resource::Group(group)) {
         true => Ok(()),

@@ -105,9 +105,6 @@ pub struct BrokerUsage {
     /// The put budget's interval. Zero if the budget is off.
     #[prost(uint64, tag = "13")]
     pub put_interval_ms: u64,
-    /// True below format level 3, which the put budget and usage requests between brokers need.
-    #[prost(bool, tag = "14")]
-    pub needs_upgrade: bool,
     /// The broker's current prices.
     #[prost(message, required, tag = "15")]
     pub prices: Prices,
@@ -195,7 +192,7 @@ pub struct TopicOffsetRanges {
     /// The high watermark of each partition.
     #[prost(int64, repeated, tag = "4")]
     pub ends: Vec<i64>,
-    /// The size of each partition in bytes. Empty if it was sent to another broker below format level 3.
+    /// The size of each partition in bytes.
     #[prost(uint64, repeated, tag = "5")]
     pub sizes: Vec<u64>,
 }

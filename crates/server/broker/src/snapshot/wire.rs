@@ -6,7 +6,6 @@
 //! | response | the correlation id; an error code in two bytes; without an error, a [`Snapshot`] |
 
 use bytes::{Buf as _, Bytes};
-use klamm_model::FormatLevel;
 use klamm_protocol::ErrorCode;
 use prost::Message as _;
 
@@ -20,7 +19,7 @@ use crate::{
 pub const API: (i16, i16) = klamm_protocol::PrivateApiKey::Overview.with_version();
 /// ApiVersions lists this API only for clients with this client id.
 pub const CLIENT_ID: &str = klamm_protocol::PrivateApiKey::Overview.client_name();
-/// The body of a request for only [`Snapshot::usage`]. Earlier releases ignore it. Brokers send it from format level 3 on.
+/// The body of a request for only [`Snapshot::usage`].
 pub const USAGE_REQUEST: &[u8] = &[1];
 
 pub(crate) const PRIVATE_API: PrivateApi = PrivateApi {
@@ -43,10 +42,7 @@ async fn respond(caller: Caller, is_usage_request: bool) -> Vec<Bytes> {
             (ErrorCode::NONE, Snapshot { usage, ..Snapshot::default() }.encode_to_vec())
         }
         true => {
-            let mut snapshot = broker.monitoring.snapshot(&principal, from.ip()).await;
-            if broker.local_shards.image.load().format_level() < FormatLevel::METRICS_HISTORY {
-                snapshot.topics.iter_mut().for_each(|topic| topic.sizes.clear());
-            }
+            let snapshot = broker.monitoring.snapshot(&principal, from.ip()).await;
             (ErrorCode::NONE, snapshot.encode_to_vec())
         }
         false => (ErrorCode::CLUSTER_AUTHORIZATION_FAILED, Vec::new()),

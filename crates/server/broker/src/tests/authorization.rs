@@ -520,8 +520,6 @@ fn rows() -> Vec<Row> {
 #[tokio::test]
 async fn every_api_authorizes_before_acting() {
     let parts = Stores::default().start().await;
-    let raise = klamm_cluster::Command::RaiseFormatLevel(klamm_model::FormatLevel::STREAMS_GROUPS);
-    parts.cluster().unwrap().submit_one(raise).await.unwrap();
     let authorizer = Arc::new(DenyList::default());
     let broker = broker(parts.clone(), Arc::clone(&authorizer) as Arc<dyn Authorizer>).await;
     broker.controller.change_topic(ID, new_topic(StorageClass::Disk, 1)).await.unwrap();
@@ -556,8 +554,6 @@ async fn every_api_authorizes_before_acting() {
 #[tokio::test]
 async fn any_one_required_permission_is_enough() {
     let parts = Stores::default().start().await;
-    let raise = klamm_cluster::Command::RaiseFormatLevel(klamm_model::FormatLevel::STREAMS_GROUPS);
-    parts.cluster().unwrap().submit_one(raise).await.unwrap();
     let authorizer = Arc::new(DenyList::default());
     let broker = broker(parts.clone(), Arc::clone(&authorizer) as Arc<dyn Authorizer>).await;
     broker.controller.change_topic(ID, new_topic(StorageClass::Disk, 1)).await.unwrap();

@@ -74,7 +74,6 @@ async fn recreated_topic_does_not_inherit_committed_offsets() {
         committer: Committer::Simple,
         retention_ms: None,
         transaction: None,
-        keeps_write_order: false,
         offsets: vec![offset(TopicId([9; 16]), 0, 500), offset(TOPIC, 1, 7)],
     };
     let groups = broker.local_shards.groups().values().next().unwrap().clone();

@@ -1,8 +1,7 @@
-//! `group.version` and `streams.version` follow the format level, unless an operator lowers them.
+//! `group.version` and `streams.version` are at their highest levels, unless an operator lowers them.
 
 use std::sync::Arc;
 
-use klamm_model::FormatLevel;
 use klamm_protocol::{ApiVersionsRequest, UpdateFeaturesRequest, update_features::FeatureUpdateKey};
 
 use super::{Stores, broker, send_request};
@@ -10,11 +9,10 @@ use crate::{Broker, NoAclAuthorizer};
 
 const UPGRADE: i8 = 1;
 const DOWNGRADE: i8 = 2;
-const RAISE: (&str, i16, i8) = (FormatLevel::FEATURE, FormatLevel::CONSUMER_GROUPS.0, UPGRADE);
 const ENABLE: (&str, i16, i8) = ("group.version", 1, UPGRADE);
 const DISABLE: (&str, i16, i8) = ("group.version", 0, DOWNGRADE);
 
-async fn broker_at_first_format_level() -> Arc<Broker> {
+async fn start_broker() -> Arc<Broker> {
     broker(Stores::default().start().await, Arc::new(NoAclAuthorizer)).await
 }
 
@@ -47,12 +45,8 @@ async fn finalized(broker: &Arc<Broker>) -> Option<i16> {
 }
 
 #[tokio::test]
-async fn group_version_rises_with_the_format_level() {
-    let broker = broker_at_first_format_level().await;
-    assert_eq!(finalized(&broker).await, None);
-    let message = update(&broker, &[ENABLE]).await.unwrap_err();
-    assert!(message.contains("group.version needs format level 2, and the cluster is at 1"), "{message}");
-    update(&broker, &[RAISE]).await.unwrap();
+async fn group_version_can_be_lowered_and_raised() {
+    let broker = start_broker().await;
     assert_eq!(finalized(&broker).await, Some(1));
 
     let message = update(&broker, &[("group.version", 2, UPGRADE)]).await.unwrap_err();
@@ -65,28 +59,8 @@ async fn group_version_rises_with_the_format_level() {
 }
 
 #[tokio::test]
-async fn group_version_can_be_disabled_before_the_raise() {
-    let broker = broker_at_first_format_level().await;
-    update(&broker, &[DISABLE]).await.unwrap();
-    update(&broker, &[RAISE]).await.unwrap();
-    assert_eq!(finalized(&broker).await, None);
-}
-
-#[tokio::test]
-async fn one_request_raises_format_level_and_group_version() {
-    let broker = broker_at_first_format_level().await;
-    update(&broker, &[ENABLE, RAISE]).await.unwrap();
-    assert_eq!(finalized(&broker).await, Some(1));
-}
-
-#[tokio::test]
-async fn streams_version_rises_with_its_format_level() {
-    let broker = broker_at_first_format_level().await;
-    update(&broker, &[RAISE]).await.unwrap();
-    assert_eq!(broker.configs.streams_version(), 0);
-    let message = update(&broker, &[("streams.version", 1, UPGRADE)]).await.unwrap_err();
-    assert!(message.contains("streams.version needs format level 3"), "{message}");
-    update(&broker, &[(FormatLevel::FEATURE, FormatLevel::STREAMS_GROUPS.0, UPGRADE)]).await.unwrap();
+async fn streams_version_can_be_lowered() {
+    let broker = start_broker().await;
     assert_eq!(broker.configs.streams_version(), 1);
     update(&broker, &[("streams.version", 0, DOWNGRADE)]).await.unwrap();
     assert_eq!(broker.configs.streams_version(), 0);

@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use klamm_cluster::Command;
 use klamm_env::{ClockAgreement, Env, SteadyClock};
-use klamm_model::FormatLevel;
 use klamm_protocol::{self as kafka, ErrorCode, Str};
 
 use super::{Stores, broker, broker_in, send_request};
@@ -19,10 +17,8 @@ const APPEND: i8 = 2;
 /// A configuration key, an IncrementalAlterConfigs operation and a value.
 type Operation = (&'static str, i8, &'static str);
 
-async fn broker_at_level(level: FormatLevel) -> Arc<Broker> {
-    let parts = Stores::default().start().await;
-    parts.cluster().unwrap().submit_one(Command::RaiseFormatLevel(level)).await.unwrap();
-    broker(parts, Arc::new(NoAclAuthorizer)).await
+async fn start_broker() -> Arc<Broker> {
+    broker(Stores::default().start().await, Arc::new(NoAclAuthorizer)).await
 }
 
 /// Returns a key of the broker's static configuration.
@@ -95,7 +91,7 @@ async fn list_configured_groups(broker: &Arc<Broker>) -> Vec<String> {
 
 #[tokio::test]
 async fn values_are_set_replaced_and_deleted() {
-    let broker = broker_at_level(FormatLevel::CONSUMER_GROUPS).await;
+    let broker = start_broker().await;
     assert_eq!(send(&broker, "g", &[(SESSION, SET, "50000")], true).await.0, ErrorCode::NONE);
     assert_eq!(describe_timing(&broker).await, ["5000 from 5", "45000 from 5"]);
 
@@ -125,7 +121,7 @@ async fn values_are_set_replaced_and_deleted() {
 
 #[tokio::test]
 async fn invalid_values_get_kafkas_error_messages() {
-    let broker = broker_at_level(FormatLevel::STREAMS_GROUPS).await;
+    let broker = start_broker().await;
     for (operation, expected) in [
         ((SESSION, SET, "44999"), "must be in the range 45000 to 60000 inclusive."),
         ((SESSION, SET, "60001"), "must be in the range 45000 to 60000 inclusive."),
@@ -153,7 +149,7 @@ async fn invalid_values_get_kafkas_error_messages() {
 
 #[tokio::test]
 async fn group_config_is_validated_against_broker_config() {
-    let broker = broker_at_level(FormatLevel::CONSUMER_GROUPS).await;
+    let broker = start_broker().await;
     let settings = vec![
         setting("group.consumer.min.session.timeout.ms", "1000"),
         setting("group.consumer.session.timeout.ms", "8000"),
@@ -169,27 +165,9 @@ async fn group_config_is_validated_against_broker_config() {
 }
 
 #[tokio::test]
-async fn group_config_requires_its_format_level() {
-    let broker = broker_at_level(FormatLevel::FIRST).await;
-    for validate_only in [true, false] {
-        let (code, message) = send(&broker, "g", &[(SESSION, SET, "50000")], validate_only).await;
-        assert_eq!(code, ErrorCode::INVALID_CONFIG);
-        assert!(message.starts_with("a group configuration needs format level 2"), "{message}");
-    }
-    assert_eq!(describe_timing(&broker).await, ["5000 from 5", "45000 from 5"]);
-}
-
-#[tokio::test]
-async fn streams_keys_require_their_format_level() {
-    let broker = broker_at_level(FormatLevel::CONSUMER_GROUPS).await;
-    let message = change(&broker, &[("streams.num.standby.replicas", SET, "1")]).await.unwrap_err();
-    assert!(message.contains("needs format level 3"), "{message}");
-}
-
-#[tokio::test]
 async fn streams_group_overrides_the_brokers_values() {
     const LAG: &str = "streams.acceptable.recovery.lag";
-    let broker = broker_at_level(FormatLevel::STREAMS_GROUPS).await;
+    let broker = start_broker().await;
     let settings = vec![
         setting("group.streams.rack.aware.assignment.tags", "zone"),
         setting("group.streams.num.standby.replicas", "1"),
@@ -214,7 +192,7 @@ async fn streams_group_overrides_the_brokers_values() {
 
 #[tokio::test]
 async fn rebalance_protocols_can_disable_streams_groups() {
-    let broker = broker_at_level(FormatLevel::STREAMS_GROUPS).await;
+    let broker = start_broker().await;
     for (protocols, version) in [("classic,consumer", 0), ("classic, consumer, streams", 1)] {
         let settings = vec![setting("group.coordinator.rebalance.protocols", protocols)];
         broker.configs.set_tunables(Tunables { settings, ..Tunables::default() });

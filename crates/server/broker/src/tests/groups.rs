@@ -50,7 +50,6 @@ async fn restarted_coordinator_sees_in_flight_commits() {
         committer: Committer::Simple,
         retention_ms: None,
         transaction: None,
-        keeps_write_order: false,
         offsets: vec![offset],
     };
     let earlier = shard.clone();

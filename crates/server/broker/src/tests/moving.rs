@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use klamm_cluster::{Command, ConfigChange, ConfigsChange};
-use klamm_model::{FormatLevel, Offset, PartitionId, Replica, StorageClass};
+use klamm_model::{Offset, PartitionId, Replica, StorageClass};
 use klamm_partition::Command as PartitionCommand;
 
 use super::{Stores, TOPIC, append, broker, new_topic};
@@ -99,7 +99,6 @@ async fn replicas_are_listed_in_the_order_of_their_reassignment() {
     let location = parts.image.load().partition(PARTITION).unwrap();
     let replicas = [1, 2, 3].map(|broker| Replica { broker, is_in_sync: true }).to_vec();
     for command in [
-        Command::RaiseFormatLevel(FormatLevel::REPLICA_ORDER),
         Command::SetReplicas(vec![(location.shard, replicas)]),
         Command::OrderReplicas(vec![(PARTITION, vec![1, 3, 2])]),
     ] {

@@ -33,14 +33,7 @@ fn commit(partition: i32, offset: i64, transaction: Option<Transaction>) -> Requ
     let offset =
         NewOffset { topic, topic_id: TOPIC, partition, offset, leader_epoch: -1, metadata: "".into() };
     let (group, committer) = ("g".into(), Committer::Producer);
-    Request::Commit {
-        group,
-        committer,
-        retention_ms: None,
-        transaction,
-        keeps_write_order: false,
-        offsets: vec![offset],
-    }
+    Request::Commit { group, committer, retention_ms: None, transaction, offsets: vec![offset] }
 }
 
 /// Writes the records of all requests as one journal entry.

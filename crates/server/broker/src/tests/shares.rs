@@ -6,7 +6,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use klamm_model::{FormatLevel, ShardId, StorageClass};
+use klamm_model::{ShardId, StorageClass};
 use klamm_protocol::{
     AlterShareGroupOffsetsRequest, ErrorCode, ShareAcknowledgeRequest, ShareFetchRequest, Uuid,
     alter_share_group_offsets::{AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic},
@@ -27,12 +27,6 @@ async fn broker_with_backlog() -> Arc<Broker> {
 
 async fn broker_with_backlog_in(mut stores: Stores) -> Arc<Broker> {
     let parts = stores.start().await;
-    parts
-        .cluster()
-        .unwrap()
-        .submit_one(klamm_cluster::Command::RaiseFormatLevel(FormatLevel::SHARE_GROUPS))
-        .await
-        .unwrap();
     let broker = broker(parts, Arc::new(NoAclAuthorizer)).await;
     broker.controller.change_topic(TOPIC, new_topic(StorageClass::Disk, 2)).await.unwrap();
     for number in 0..8 {

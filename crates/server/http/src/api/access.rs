@@ -1,6 +1,7 @@
 //! `/api/v1/users`, `/api/v1/acls` and `/api/v1/quotas`.
 
 use axum::{Json, http::StatusCode};
+use klamm_client::Effect;
 use klamm_security::{
     ANY, Acl, AclFilter, Named, Operation, Pattern, Permission, Quota, QuotaOwner, resource,
 };
@@ -314,6 +315,6 @@ pub(super) async fn set_quotas(caller: Caller, Body(limits): Body<Limits>) -> Re
     let rates = [limits.produce, limits.fetch, limits.requests, limits.mutations, limits.connections];
     let changes = Quota::ALL.into_iter().zip(rates);
     let changes: Vec<_> = changes.filter(|(quota, rate)| rate.is_some() || owner.can_have(*quota)).collect();
-    caller.client().alter_quotas(&owner, &changes).await?;
+    caller.client().alter_quotas(&owner, &changes, Effect::Apply).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -1,7 +1,7 @@
 //! `/api/v1/acls/check`: reports whether a principal may perform an operation, and why.
 
 use axum::Json;
-use klamm_access_api::{Check, Decision, Reason};
+use klamm_api::access::{Check, Decision, Reason};
 use serde::Serialize;
 use utoipa::ToSchema;
 

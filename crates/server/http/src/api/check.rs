@@ -1,7 +1,7 @@
 //! `/api/v1/check`.
 
 use axum::{Json, http::StatusCode};
-use klamm_backup_api::{CheckError, CheckPage, check_page};
+use klamm_api::backup::{CheckError, CheckPage, check_page};
 use serde::Deserialize;
 use utoipa::IntoParams;
 

@@ -1,7 +1,7 @@
 //! `/api/v1/clients`: the connections of all brokers, with their load.
 
 use axum::Json;
-use klamm_access_api::{AccessClient, ConnectionQuery, ConnectionSort, Connections};
+use klamm_api::access::{AccessClient, ConnectionQuery, ConnectionSort, Connections};
 use serde::Deserialize;
 use utoipa::IntoParams;
 

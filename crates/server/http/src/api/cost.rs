@@ -1,13 +1,11 @@
 //! `GET /api/v1/overview/cost`: the monthly cost estimate of the whole cluster. It makes no request to a store.
 
-use std::collections::BTreeMap;
-
 use axum::Json;
 
 use super::snapshots;
 use crate::{
     caller::Caller,
-    cost::{CostEstimate, UsageError, poll},
+    cost::{CostEstimate, poll},
     problem::Problem,
 };
 
@@ -23,11 +21,7 @@ pub(super) async fn show_cost(caller: Caller) -> Json<CostEstimate> {
         .filter(|member| member.is_live && member.id != broker.id())
         .map(|member| member.id)
         .collect();
-    let mut brokers: BTreeMap<_, _> = if local.needs_upgrade {
-        peers.into_iter().map(|id| (id, Err(UsageError::FormatLevel))).collect()
-    } else {
-        poll(&snapshots::client(broker, principal, from), peers).await
-    };
+    let mut brokers = poll(&snapshots::client(broker, principal, from), peers).await;
     brokers.insert(broker.id(), Ok(local));
     Json(CostEstimate::of(&brokers))
 }

@@ -219,7 +219,7 @@ struct Moved {
 /// Describes a group. Removes from the members' assignments the topics that the caller may not describe, because DescribeGroups does not
 /// check that.
 async fn describe_group(caller: &Caller, client: &Client, name: &str) -> Result<GroupDetails, Problem> {
-    let details = client.group_details(name).await?;
+    let details = client.describe_group(name).await?;
     let mut details = details.ok_or_else(|| Problem::not_found(format!("there is no group {name}")))?;
     for member in &mut details.members {
         member.assigned.retain(|of| caller.may(Operation::Describe, Resource::Topic(&of.topic)));

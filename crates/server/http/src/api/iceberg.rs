@@ -1,7 +1,7 @@
 //! `/api/v1/iceberg`: the status of the topics' Iceberg tables. A broker without the feature `iceberg` responds with 404.
 
 use axum::{Json, http::request::Parts};
-use klamm_iceberg_api::{IcebergClient, TableDetails, TableStatus};
+use klamm_api::iceberg::{IcebergClient, TableDetails, TableStatus};
 use serde::Serialize;
 use utoipa::ToSchema;
 

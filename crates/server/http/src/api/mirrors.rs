@@ -3,7 +3,7 @@
 //! Contract: no response contains a secret from the settings, not even the error for a malformed body.
 
 use axum::{Json, http::StatusCode};
-use klamm_mirror_api::{MirrorClient, MirrorStatus, Plan, Promotion, Settings, Verification};
+use klamm_api::mirror::{MirrorClient, MirrorStatus, Plan, Promotion, Settings, Verification};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 

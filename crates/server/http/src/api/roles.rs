@@ -1,7 +1,7 @@
 //! `/api/v1/roles` and `/api/v1/teams`: roles with their members and caps. `/api/v1/acls` changes their rules, with the principal `Role:NAME`.
 
 use axum::{Json, http::StatusCode};
-use klamm_access_api::{AccessClient, Caps, Role, Team};
+use klamm_api::access::{AccessClient, Caps, Role, Team};
 use klamm_security::{AclFilter, ROLE_PREFIX};
 use serde::Serialize;
 use utoipa::ToSchema;

@@ -1,16 +1,12 @@
 //! The records, sizes and rates of many topics at once, for sorting them. It takes one snapshot from each broker.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use klamm_broker::Principal;
 use klamm_client::Topic;
-use tokio::time::timeout;
 
-use super::{snapshots, topic_settings::storage_client};
+use super::snapshots;
 use crate::caller::Caller;
-
-/// The time limit for the sizes that snapshots lack below format level 3.
-const SIZES_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The sums over a topic's partitions. Each is None if a partition's leader did not report it.
 #[derive(Clone, Copy, Default)]
@@ -28,22 +24,14 @@ pub(super) async fn measure(caller: &Caller, topics: &[&Topic]) -> Vec<Figures> 
     let now = app.env.clock.monotonic();
     let polled = snapshots::poll(&app.broker, &members, &principal, from).await;
     // During a handover two brokers can report a partition, which counts once.
-    let (mut partitions, mut lacks_sizes) = (BTreeMap::new(), false);
+    let mut partitions = BTreeMap::new();
     for topic in polled.values().flatten().flat_map(|snapshot| &snapshot.topics) {
-        lacks_sizes |= topic.sizes.is_empty();
         for (at, (index, (start, end))) in
             topic.indexes.iter().zip(topic.starts.iter().zip(&topic.ends)).enumerate()
         {
             partitions.insert((topic.name.as_str(), *index), (*start, *end, topic.sizes.get(at).copied()));
         }
     }
-    let sizes = match lacks_sizes {
-        true => timeout(SIZES_TIMEOUT, Box::pin(storage_client(caller).topic_sizes()))
-            .await
-            .ok()
-            .and_then(Result::ok),
-        false => None,
-    };
     let figures = |topic: &Topic| {
         let (mut records, mut ends, mut bytes) = (0i64, 0i64, Some(0));
         for partition in &topic.partitions {
@@ -53,7 +41,7 @@ pub(super) async fn measure(caller: &Caller, topics: &[&Topic]) -> Vec<Figures> 
         }
         Some(Figures {
             records: Some(records),
-            bytes: bytes.or_else(|| sizes.as_ref()?.get(&topic.name).copied()),
+            bytes,
             records_per_second: app.topic_rates.measure(topic.id.0, now, ends),
         })
     };

@@ -24,10 +24,8 @@ const LIMITED_MS_MIN: f64 = 3000.0;
 pub(crate) enum UsageError {
     #[error("it did not respond in time")]
     Timeout,
-    #[error("the estimate needs Klamm 0.1.3 or later")]
+    #[error("it reports no usage")]
     Unsupported,
-    #[error("brokers exchange their usage from format level 3 on; run `klamm cluster upgrade`")]
-    FormatLevel,
     #[error("it responded with {}", .0.name())]
     Rejected(ErrorCode),
     #[error(transparent)]
@@ -75,8 +73,6 @@ pub struct PutBudgetAdvice {
     pub interval_ms: u32,
     /// The cost of the small writes that exceed that budget.
     pub monthly_dollars_saved: f64,
-    /// Whether the cluster's format level must be raised first.
-    pub needs_upgrade: bool,
 }
 
 impl CostEstimate {
@@ -105,10 +101,9 @@ impl CostEstimate {
                 .iter()
                 .filter_map(|(id, usage)| describe_limit(*id, usage.as_ref().ok()?))
                 .collect(),
-            put_budget: (saved > 0.0).then(|| PutBudgetAdvice {
+            put_budget: (saved > 0.0).then_some(PutBudgetAdvice {
                 interval_ms: ADVISED_PUT_INTERVAL_MS,
                 monthly_dollars_saved: saved,
-                needs_upgrade: usages().any(|usage| usage.needs_upgrade),
             }),
         }
     }

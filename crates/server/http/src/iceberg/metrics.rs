@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use klamm_iceberg_api::{ExportState, TableStatus};
+use klamm_api::iceberg::{ExportState, TableStatus};
 use prometheus_client::encoding::DescriptorEncoder;
 
 use crate::metric_families::gauges;

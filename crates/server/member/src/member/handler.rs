@@ -5,7 +5,6 @@ use std::{net::SocketAddr, sync::Arc};
 use bytes::Bytes;
 use klamm_broker::CALL_KIND_MIN;
 use klamm_cluster::{Cluster, Command};
-use klamm_env::ClockAgreement;
 use klamm_machine::PayloadReader;
 use klamm_model::{BrokerId, Replica, ShardId};
 use klamm_peer::{Call as _, PeerHandler, Refusal, Repeated, UnknownKind, serve};
@@ -13,8 +12,8 @@ use klamm_peer::{Call as _, PeerHandler, Refusal, Repeated, UnknownKind, serve};
 use super::State;
 use crate::{
     calls::{
-        CheckStores, CheckStoresResponse, Echo, Heartbeat, HeartbeatResponse, Kind, Leave, Prepare, Probe,
-        Register, Release, ReportReplicas, ReportServing, SendHeartbeat, Succeed,
+        Echo, Heartbeat, HeartbeatResponse, Kind, Leave, Prepare, Probe, Register, Release, ReportReplicas,
+        ReportServing, SendHeartbeat, Succeed,
     },
     controller::Controller,
     error::ServeError,
@@ -97,7 +96,6 @@ impl CallHandler {
                 Probe::decode_request(input)?,
             ))),
             Kind::Echo => Ok(Echo::encode_response(&Echo::decode_request(input)?)),
-            Kind::CheckStores => serve(CheckStores, input, |()| self.check_stores()).await,
             Kind::ReportReplicas => {
                 serve(ReportReplicas, input, |Repeated(replicas)| self.set_replicas(replicas)).await
             }
@@ -116,10 +114,7 @@ impl CallHandler {
     async fn heartbeat(&self, from: BrokerId, heartbeat: Heartbeat) -> Result<HeartbeatResponse, ServeError> {
         let (controller, common) = (self.controller()?, &self.0.common);
         let status = controller.heartbeat(common, from, &heartbeat).await;
-        let reads_fields = heartbeat.fields.is_some_and(|fields| fields.reads_fields);
-        let time =
-            if reads_fields { common.settings.clock.cluster_time() } else { ClockAgreement::Unchecked };
-        Ok(HeartbeatResponse { status, time })
+        Ok(HeartbeatResponse { status, time: common.settings.clock.cluster_time() })
     }
 
     async fn release(&self, shards: Vec<ShardId>) -> Result<(), ServeError> {
@@ -147,10 +142,6 @@ impl CallHandler {
     async fn prepare(&self, shards: Vec<ShardId>) -> Result<(), ServeError> {
         self.0.common.prepare(&shards).await;
         Ok(())
-    }
-
-    async fn check_stores(&self) -> Result<CheckStoresResponse, ServeError> {
-        Ok(CheckStoresResponse(self.0.common.stores.find_unreachable().await.is_none()))
     }
 
     async fn set_replicas(&self, replicas: Vec<(ShardId, Vec<Replica>)>) -> Result<(), ServeError> {

@@ -62,7 +62,7 @@ impl Gossip {
         let made_at = now.saturating_sub(Duration::from_millis(report.age_ms));
         let mut present_since = made_at;
         if let Some(last) = self.latest.get(&report.broker) {
-            let is_same_process = last.report.process == report.process && !report.is_stand_in();
+            let is_same_process = last.report.process == report.process;
             if if is_same_process { report.sequence <= last.report.sequence } else { made_at < last.made_at }
             {
                 return;
@@ -83,7 +83,7 @@ impl Gossip {
         let misses = |from, to| self.last(from).is_some_and(|last| last.report.silences_ms.contains_key(&to));
         let wanted = self.present(now).filter(|Received { report, .. }| {
             let id = report.broker;
-            !report.is_stand_in() && (id == self.own || misses(peer, id) || misses(id, peer))
+            id == self.own || misses(peer, id) || misses(id, peer)
         });
         let aged = |last: &Received| Report {
             age_ms: now.saturating_sub(last.made_at).as_millis() as u64,

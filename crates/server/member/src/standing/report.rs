@@ -48,7 +48,7 @@ pub(crate) struct Report {
     /// The result of [`process_id`].
     #[prost(fixed64, tag = "2")]
     pub(crate) process: u64,
-    /// Counts the reports of one process from 1. It is 0 in the stand-in for a release that makes no reports.
+    /// Counts the reports of one process from 1.
     #[prost(uint64, tag = "3")]
     pub(crate) sequence: u64,
     /// The report's age when it was sent.
@@ -93,10 +93,6 @@ pub(crate) fn process_id(incarnation: [u8; 16]) -> u64 {
 }
 
 impl Report {
-    pub(crate) fn is_stand_in(&self) -> bool {
-        self.sequence == 0
-    }
-
     pub(crate) fn withdrawal(&self) -> Option<Symptom> {
         self.withdrawn_for.map(|symptom| Symptom::try_from(symptom).unwrap_or(Symptom::Fenced))
     }

@@ -53,8 +53,7 @@ impl World {
 
     /// Returns the brokers that are withdrawn after this many seconds.
     fn run(&mut self, seconds: u64) -> Vec<BrokerId> {
-        let (end, roles) =
-            (self.now + Duration::from_secs(seconds), Roles { controller: None, voters: [].into() });
+        let (end, roles) = (self.now + Duration::from_secs(seconds), Roles { voters: [].into() });
         let running = Vec::from_iter(self.ids().filter(|id| Some(*id) != self.paused));
         while self.now < end {
             self.now += TICK;

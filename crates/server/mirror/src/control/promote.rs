@@ -9,11 +9,11 @@ use std::{
     time::Duration,
 };
 
+use klamm_api::mirror::{Failure, Gap, MirrorState, Promotion};
 use klamm_broker::mirror::ChangeError;
 use klamm_client::{At, Client, TopicPartition};
 use klamm_cluster::{MirrorChange, MirrorPhase, MirroredTopic};
 use klamm_env::Backoff;
-use klamm_mirror_api::{Failure, Gap, MirrorState, Promotion};
 use klamm_model::Offset;
 use tokio::time::{sleep, timeout};
 

@@ -9,10 +9,10 @@ use std::{
 };
 
 use futures_util::future::try_join;
+use klamm_api::mirror::Verification;
 use klamm_client::{At, Client, Error, ErrorCode, TopicPartition};
 use klamm_cluster::{MirrorPhase, MirroredTopic};
 use klamm_env::{Backoff, busy};
-use klamm_mirror_api::Verification;
 use klamm_model::{Offset, PartitionId};
 use parking_lot::Mutex;
 

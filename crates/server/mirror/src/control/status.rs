@@ -5,8 +5,8 @@ use std::{
     time::Duration,
 };
 
+use klamm_api::mirror::{Failure, MirrorState, MirrorStatus, Plan, TopicState, TopicStatus};
 use klamm_cluster::{Cluster, Mirror, MirrorChange, MirrorPhase, MirroredTopic};
-use klamm_mirror_api::{Failure, MirrorState, MirrorStatus, Plan, TopicState, TopicStatus};
 use tokio::time::sleep;
 
 use super::MirrorController;

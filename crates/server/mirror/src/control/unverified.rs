@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
+use klamm_api::mirror::Verification;
 use klamm_client::{At, Client};
 use klamm_cluster::{MirrorPhase, MirroredTopic};
-use klamm_mirror_api::Verification;
 use klamm_model::Offset;
 use tokio::time::timeout;
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use klamm_api::mirror::{Difference, Discrepancy, Failure, FailureKind, MirrorState, Verification};
 use klamm_client::{Error, TopicPartition};
-use klamm_mirror_api::{Difference, Discrepancy, Failure, FailureKind, MirrorState, Verification};
 use tokio::time::sleep;
 
 use super::{

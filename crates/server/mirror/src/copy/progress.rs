@@ -8,7 +8,7 @@ use std::{
 
 use klamm_broker::mirror::Host;
 use klamm_env::Clock;
-use klamm_model::{FormatLevel, Offset, PartitionId};
+use klamm_model::{Offset, PartitionId};
 use parking_lot::Mutex;
 
 use crate::peer::{BrokerReport, EndOffsets};
@@ -63,10 +63,8 @@ impl Progress {
             BrokerReport { copied_bytes: self.copied_bytes.load(Relaxed), ..BrokerReport::default() };
         for (id, progress) in partitions {
             let Some((topic, offsets)) = image.topic(id.topic).zip(host.offsets(id)) else { continue };
-            if image.format_level() >= FormatLevel::MIRROR_THROTTLE_TIME {
-                report.source_throttle_time_ms =
-                    report.source_throttle_time_ms.max(progress.source_throttle_time_ms);
-            }
+            report.source_throttle_time_ms =
+                report.source_throttle_time_ms.max(progress.source_throttle_time_ms);
             let topic_report = report.topics.entry(topic.name.to_string()).or_default();
             topic_report.id = id.topic.0;
             topic_report.confirmed += usize::from(progress.is_confirmed);

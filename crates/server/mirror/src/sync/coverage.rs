@@ -1,9 +1,9 @@
 //! Finds the selected topics that the mirror does not copy. It compares the source's metadata with this cluster's, and so does not
 //! depend on why a round left a topic out. This module does no I/O.
 
+use klamm_api::mirror::Settings;
 use klamm_client::Metadata;
 use klamm_cluster::{Cluster, MirrorPhase};
-use klamm_mirror_api::Settings;
 
 use crate::{findings::Finding, patterns};
 

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use klamm_client::{At, Client, Error, ErrorCode, GroupType, ListedGroup, Metadata, TopicPartition};
-use klamm_model::{FormatLevel, Offset};
+use klamm_model::Offset;
 
 use self::{
     committed::Offsets,
@@ -215,7 +215,7 @@ impl SyncRound<'_> {
                 comparison.changed.retain(|topic_partition, _| !is_recreated(&topic_partition.topic));
             }
         }
-        if !self.is_dry_run() && self.host.image().format_level() >= FormatLevel::MIRRORED_OFFSET_MARKS {
+        if !self.is_dry_run() {
             let needed: BTreeSet<String> =
                 compared.iter().flat_map(|(group, comparison)| comparison.marks(&group.id)).collect();
             // Commit even if this fails: without its marks, a new controller reports a rewind instead of following it.

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use klamm_api::mirror::Settings;
 use klamm_client::{Error, ErrorCode, Metadata};
-use klamm_mirror_api::Settings;
 use klamm_protocol::{MetadataRequest, metadata::MetadataRequestTopic};
 use klamm_security::{Acl, AclFilter, Pattern, ResourceType};
 

@@ -4,8 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_access_api::{AccessClient, Error as AccessError};
-use klamm_model::FormatLevel;
+use klamm_api::access::{AccessClient, Error as AccessError};
 use klamm_security::{Membership, ROLE_PREFIX};
 use serde_json::json;
 
@@ -42,8 +41,8 @@ impl SyncRound<'_> {
             return Ok(());
         }
         let listed = match AccessClient::of(self.source).roles().await {
-            Ok(listed) if image.format_level() >= FormatLevel::ROLES => listed,
-            Ok(_) | Err(AccessError::NotServed) => {
+            Ok(listed) => listed,
+            Err(AccessError::NotServed) => {
                 self.report_empty_roles(roles, outcome);
                 return Ok(());
             }

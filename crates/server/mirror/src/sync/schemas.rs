@@ -12,8 +12,8 @@ use std::{
     time::Duration,
 };
 
+use klamm_api::mirror::{Part, Registry, Source};
 use klamm_client::{Metadata, TopicPartition};
-use klamm_mirror_api::{Part, Registry, Source};
 use klamm_model::Offset;
 use klamm_registry_client::{Error, ImportProgress, ImportScope, Importer, RegistryClient, Report};
 use tokio::{

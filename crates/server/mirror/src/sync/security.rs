@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_client::{Client, Error, ErrorCode, ListedUser};
+use klamm_api::mirror::Part;
+use klamm_client::{Client, Effect, Error, ErrorCode, ListedUser};
 use klamm_cluster::MirrorChange;
-use klamm_mirror_api::Part;
 use klamm_security::{
     Acl, AclFilter, Named, Pattern, Permission, Quota, QuotaOwner, ROLE_PREFIX, ResourceType,
 };
@@ -293,7 +293,10 @@ impl SyncRound<'_> {
         for key in changed.iter().chain(&removed) {
             let rate = at_source.get(*key).map(|(.., rate)| *rate);
             let Some((owner, quota, _)) = at_source.get(*key).or(at_target.get(*key)) else { continue };
-            self.target.alter_quotas(owner, &[(*quota, rate)]).await.map_err(SyncError::Target)?;
+            self.target
+                .alter_quotas(owner, &[(*quota, rate)], Effect::Apply)
+                .await
+                .map_err(SyncError::Target)?;
         }
         self.set_imported(removed, false).await
     }

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
+use klamm_api::mirror::{Part, PlannedTopic};
 use klamm_broker::mirror::ChangeError;
 use klamm_client::{At, ErrorCode, Metadata, Topic, TopicPartition};
 use klamm_cluster::{
     Cluster, MirrorChange, MirrorPhase, MirroredTopic,
     topic_config::{Configs, EXPORT_OWNER, ICEBERG_MODE},
 };
-use klamm_mirror_api::{Part, PlannedTopic};
 use klamm_model::PartitionId;
 use klamm_protocol::{DescribeConfigsRequest, describe_configs::DescribeConfigsResource};
 

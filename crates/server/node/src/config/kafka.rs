@@ -12,7 +12,6 @@ pub(crate) mod jaas;
 pub(super) mod properties;
 mod sasl;
 mod security;
-mod streams;
 mod summary;
 
 use std::{collections::BTreeMap, fmt, path::Path};
@@ -154,7 +153,6 @@ fn translate_settings(all: &[Setting], klamm_settings: &[Setting]) -> Vec<(Trans
     if !is_seed {
         translated.extend(sasl.defaults(klamm_settings));
     }
-    streams::ignore_if_invalid(&mut translated, klamm_settings);
     translated
 }
 
@@ -187,11 +185,6 @@ fn fate(name: &str, value: &str) -> Fate {
         }
         "group.streams.assignors" if value != "sticky" => {
             return Fate::Ignored("Klamm can't load Java classes, so streams groups use its sticky assignor");
-        }
-        "group.coordinator.rebalance.protocols" if streams::is_ignored_protocol_list(value) => {
-            return Fate::Ignored(
-                "the list lacks classic or has an unknown protocol, so all protocols are served",
-            );
         }
         "log.dirs" | "log.dir" => value.split(',').next().unwrap_or_default().trim().to_owned(),
         _ => equivalents::convert_value(name, value),

@@ -74,7 +74,8 @@ const INT_MAX: i64 = i32::MAX as i64;
 const MIB: i64 = 1 << 20;
 /// Ten years.
 const MILLIS_MAX: i64 = 10 * 365 * 86_400_000;
-const FORMAT_LEVELS: Kind = Kind::Int { min: FormatLevel::FIRST.0 as i64, max: FormatLevel::NEWEST.0 as i64 };
+const FORMAT_LEVELS: Kind =
+    Kind::Int { min: FormatLevel::OLDEST_SERVED.0 as i64, max: FormatLevel::NEWEST.0 as i64 };
 const STORE_TYPES: Kind = Kind::Word(&["JKS", "PKCS12", "PEM"]);
 const TLS_MODES: Kind = Kind::Word(&["auto", "true", "false", "optional"]);
 /// Kafka accepts the short names of its assignors, and their class names.

@@ -1,10 +1,10 @@
-//! Starts bundles and proxies once the cluster's format level allows them, and tells the stores which brokers are live.
+//! Starts bundles and proxies, and tells the stores which brokers are live.
 
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join;
 use klamm_broker::{Broker, LocalShards};
-use klamm_model::{BrokerId, FormatLevel};
+use klamm_model::BrokerId;
 use klamm_store_bundles::{BundlingBackend, WriterId};
 use tokio::task::JoinSet;
 
@@ -27,7 +27,7 @@ pub(super) fn start(
     tasks: &mut JoinSet<()>,
 ) {
     let staging = stores.staging().filter(|_| stores.plan.allows_read_replicas());
-    warn_of_unused_keys(config, shards, staging.is_some());
+    warn_of_unused_keys(config, staging.is_some());
     let backends = stores.bundling_backends();
     if backends.is_empty() {
         return;
@@ -41,12 +41,6 @@ pub(super) fn start(
     let (replicas, id, process, shards) =
         (Arc::clone(&broker.replicas), broker.id(), Arc::clone(process), shards.clone());
     tasks.spawn(async move {
-        let mut changes = shards.image.changes();
-        while shards.image.load().format_level() < FormatLevel::BUNDLES.max(FormatLevel::ZONES) {
-            if changes.changed().await.is_err() {
-                return;
-            }
-        }
         backends.iter().for_each(|backend| {
             backend.start(writer_id(incarnation), log_lifetime_max, shards.held_clients().subscribe())
         });
@@ -78,17 +72,16 @@ async fn report_live_writers(backends: &[Arc<BundlingBackend>], shards: &LocalSh
     }
 }
 
-fn warn_of_unused_keys(config: &Config, shards: &LocalShards, can_proxy: bool) {
+fn warn_of_unused_keys(config: &Config, can_proxy: bool) {
     if config.klamm_zone_listeners.is_empty() && config.klamm_zone_subnets.is_empty() {
         return;
     }
-    let why = match shards.image.load().format_level().require(FormatLevel::ZONES, "klamm.zone.*") {
-        _ if !can_proxy => "klamm.zone.* needs topics in an object store, and no index in SlateDB".to_owned(),
-        _ if config.broker_rack.is_empty() => {
-            "klamm.zone.* is set, but this broker has no broker.rack".to_owned()
-        }
-        Err(error) => error.to_string(),
-        Ok(()) => return,
+    let why = if !can_proxy {
+        "klamm.zone.* needs topics in an object store, and no index in SlateDB"
+    } else if config.broker_rack.is_empty() {
+        "klamm.zone.* is set, but this broker has no broker.rack"
+    } else {
+        return;
     };
     tracing::warn!(why, "the configuration may not do what is meant");
 }

@@ -78,7 +78,7 @@ impl StartContext<'_> {
             listeners: endpoints,
             rack: Some(config.broker_rack.clone()).filter(|rack| !rack.is_empty()),
             peer_listen,
-            version: version_with_levels(env!("CARGO_PKG_VERSION"), FormatLevel::FIRST..=level_max),
+            version: version_with_levels(env!("CARGO_PKG_VERSION"), FormatLevel::OLDEST_SERVED..=level_max),
             initial_format_level: self.stores.initial_level,
             classes,
             is_secured: listeners[0].0.protocol.has_tls() || listeners[0].0.protocol.has_sasl(),

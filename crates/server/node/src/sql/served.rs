@@ -179,8 +179,7 @@ impl Host for BrokerHost {
     }
 
     fn new_owner(&self, caller: &Caller) -> Option<String> {
-        let is_stored = self.format_level() >= FormatLevel::OWNERS;
-        is_stored.then(|| self.broker.access.owner_from_now(principal(caller), caller.from).to_string())
+        Some(self.broker.access.owner_from_now(principal(caller), caller.from).to_string())
     }
 
     fn is_revoked(&self, owner: &Caller, stored: Option<&str>) -> bool {

@@ -112,21 +112,11 @@ pub enum CostError {
 }
 
 /// Runs a measurement, and reports each step to `on_progress`. If `stop` completes first, it stops early and still cleans up.
+/// With `has_journal`, a store in memory stands in for `store.journal`, whose requests are free.
 ///
 /// # Errors
 /// If the store can't be used, or the broker on top of it fails.
 pub async fn measure(
-    load: &Load,
-    env: &Env,
-    on_progress: impl Fn(Step),
-    stop: impl Future<Output = ()>,
-) -> Result<Costs, CostError> {
-    measure_with(load, false, env, on_progress, stop).await
-}
-
-/// Like [`measure`]. With `has_journal`, a store in memory stands in for `store.journal`, whose requests are free. Not a stable interface.
-#[doc(hidden)]
-pub async fn measure_with(
     load: &Load,
     has_journal: bool,
     env: &Env,

@@ -182,7 +182,7 @@ async fn has_snapshot(store: &ShardStore) -> Result<bool, VerifyError> {
         return Ok(matches!(timeout(STORE_CHECK_TIMEOUT, store.journal.head()).await, Ok(Ok(Some(_)))));
     }
     match store.journal.head().await {
-        Err(error) if Fault::of_read(&error, &*store.journal).is_transient() => Err(unavailable(error)),
+        Err(error) if error.fault().is_transient() => Err(unavailable(error)),
         head => Ok(!matches!(head, Ok(None))),
     }
 }

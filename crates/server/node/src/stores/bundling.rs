@@ -23,8 +23,6 @@ const CONSOLIDATED_BYTES_PER_S: u64 = 8 << 20;
 /// The metadata on which a broker's put budget depends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BudgetFacts {
-    has_default: bool,
-    default_yields: bool,
     has_journal_store: bool,
     live_brokers: usize,
 }
@@ -32,8 +30,6 @@ pub(crate) struct BudgetFacts {
 impl BudgetFacts {
     pub(crate) fn of(cluster: &Cluster) -> Self {
         Self {
-            has_default: cluster.has_default_put_budget(),
-            default_yields: cluster.has_yielding_put_budget(),
             has_journal_store: cluster.has_journal_store(),
             live_brokers: cluster.brokers().filter(|broker| broker.is_live()).count().max(1),
         }
@@ -62,10 +58,8 @@ fn put_intervals(
         return PutIntervals::default();
     }
     let configured = config.klamm_put_interval_ms.map(|ms| Duration::from_millis(ms.max(0).unsigned_abs()));
-    let usual =
-        configured.or((facts.has_default && is_billed).then_some(DEFAULT_PUT_INTERVAL)).unwrap_or_default();
-    let default =
-        (configured.is_none() && facts.default_yields).then_some(DEFAULT_SHORTEST_INTERVAL.min(usual));
+    let usual = configured.or(is_billed.then_some(DEFAULT_PUT_INTERVAL)).unwrap_or_default();
+    let default = configured.is_none().then_some(DEFAULT_SHORTEST_INTERVAL.min(usual));
     let shortest = ceiling.or(default).unwrap_or(usual).min(PUT_INTERVAL_MAX);
     PutIntervals { usual: usual.max(shortest), shortest }
 }
@@ -125,24 +119,17 @@ impl Stores {
 
 #[cfg(test)]
 #[test]
-fn only_the_default_of_new_clusters_yields_without_a_ceiling() {
-    let new =
-        BudgetFacts { has_default: true, default_yields: true, has_journal_store: false, live_brokers: 3 };
-    let earlier = BudgetFacts { default_yields: false, ..new };
-    let unbudgeted = BudgetFacts { has_default: false, ..earlier };
+fn only_the_default_yields_without_a_ceiling() {
+    let bucket = BudgetFacts { has_journal_store: false, live_brokers: 3 };
     for (facts, [interval, puts, dollars], expected) in [
-        (new, [None, None, None], (250, 50)),
-        (new, [Some(250), None, None], (250, 250)),
-        (new, [Some(0), None, None], (0, 0)),
-        (new, [Some(1000), Some(10), None], (1000, 100)),
-        (new, [None, Some(2), None], (500, 500)),
-        (new, [None, Some(100), Some(388)], (250, 100)),
-        (new, [None, None, Some(1)], (1500, 1500)),
-        (earlier, [None, None, None], (250, 250)),
-        (earlier, [None, Some(20), None], (250, 50)),
-        (unbudgeted, [None, None, None], (0, 0)),
-        (unbudgeted, [None, Some(20), None], (50, 50)),
-        (BudgetFacts { has_journal_store: true, ..new }, [Some(250), Some(20), None], (0, 0)),
+        (bucket, [None, None, None], (250, 50)),
+        (bucket, [Some(250), None, None], (250, 250)),
+        (bucket, [Some(0), None, None], (0, 0)),
+        (bucket, [Some(1000), Some(10), None], (1000, 100)),
+        (bucket, [None, Some(2), None], (500, 500)),
+        (bucket, [None, Some(100), Some(388)], (250, 100)),
+        (bucket, [None, None, Some(1)], (1500, 1500)),
+        (BudgetFacts { has_journal_store: true, ..bucket }, [Some(250), Some(20), None], (0, 0)),
     ] {
         let config = Config {
             klamm_put_interval_ms: interval,

@@ -16,7 +16,7 @@ use klamm_broker::{
 use klamm_cluster::{Cluster, ShardRole};
 use klamm_env::{Backoff, Clock, LogLimit};
 use klamm_member::Disks;
-use klamm_model::{BrokerId, FormatLevel, Reconciled, Reconciliation, ShardId};
+use klamm_model::{BrokerId, Reconciled, Reconciliation, ShardId};
 use klamm_peer::phase;
 use klamm_store::DriverError;
 use klamm_store_raft::{Advisor, Occasion, PlannedDisk, RemovalForecast, ShardDemand, ShardFacts};
@@ -35,11 +35,9 @@ const CATCH_UP_WAIT: Duration = Duration::from_secs(8);
 const FIRST_PLACEMENT_ATTEMPTS: u32 = 10;
 
 impl Stores {
-    /// Returns the replicated shards, or none if the cluster's level allows no stored placement.
+    /// Returns the replicated shards.
     fn demand(&self, cluster: &Cluster) -> Vec<ShardDemand> {
-        let is_allowed = cluster.format_level() >= FormatLevel::STORED_PLACEMENT;
-        let replicated =
-            cluster.shards().filter(|(_, shard)| is_allowed && self.replicas_for(shard.role).is_some());
+        let replicated = cluster.shards().filter(|(_, shard)| self.replicas_for(shard.role).is_some());
         replicated
             .map(|(id, shard)| ShardDemand {
                 id,
@@ -59,7 +57,7 @@ impl Disks for Stores {
         else {
             return;
         };
-        // A new cluster whose first shards start without a table counts as upgraded, and does not balance itself.
+        // Without a table, the first shards of a new cluster are placed by their hashes, and may have to move later.
         let attempts = if cluster.shards().any(|(_, shard)| shard.owner.is_some()) {
             1
         } else {

@@ -10,7 +10,7 @@ use klamm_cluster::{Cluster, ShardRole, StoreBinding};
 use klamm_env::LogLimit;
 use klamm_member::{JournalEnds, JournalPolicy, Marks, VerifyError};
 use klamm_model::{Epoch, ShardId};
-use klamm_store::{Backend, BlobError, Blobs, Pace, ShardStore, internal::Adapter};
+use klamm_store::{Backend, BlobError, Blobs, Pace, ShardStore};
 use klamm_store_blobs::{Backlog, RemoteShard, shard_store};
 use klamm_store_bundles::{FIRST_DATABASE_EPOCH, JOURNAL_STORE_PACE, JournalBackend};
 use parking_lot::Mutex;
@@ -68,11 +68,11 @@ impl JournalStore {
     /// Shard 0 has no bound, so that the cluster keeps its controller, and the database's pace, because it loads before any metadata.
     pub(super) fn shard_store(&self, shard: ShardId, remote: RemoteShard, bucket_pace: Pace) -> ShardStore {
         if shard == ShardId::CLUSTER {
-            return shard_store(Adapter::wrap(remote), JOURNAL_STORE_PACE);
+            return shard_store(Arc::new(remote), JOURNAL_STORE_PACE);
         }
         let backlog = Arc::new(Backlog::new(shard, self.backlog_bytes_max));
         self.backlogs.lock().insert(shard, Arc::downgrade(&backlog));
-        shard_store(Adapter::wrap(remote.with_backlog(backlog)), bucket_pace)
+        shard_store(Arc::new(remote.with_backlog(backlog)), bucket_pace)
     }
 
     /// Marks journals in the bucket. A listing costs as much as a put, so there is one only if the shards have changed.

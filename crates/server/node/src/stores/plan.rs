@@ -10,7 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use klamm_model::{FormatLevel, StorageClass};
+use klamm_model::StorageClass;
 
 use super::replication::RaftClusterConfig;
 use crate::Config;
@@ -272,31 +272,6 @@ impl StorePlan {
         }
         plan.check_journal(config)?;
         plan.check().map(|()| plan)
-    }
-
-    /// Rejects a plan that a release with this format level could not open.
-    pub(super) fn check_format_level(&self, level: FormatLevel) -> Result<(), PlanError> {
-        self.check_replica_directories(level)?;
-        if self.journal.is_some() {
-            level
-                .require(FormatLevel::JOURNAL_STORE, "store.journal")
-                .map_err(|error| PlanError(error.to_string()))?;
-        }
-        if self.log_folders().len() < 2 {
-            return Ok(());
-        }
-        let allowed = level.require(FormatLevel::SCALE_OUT, "a second data directory for records");
-        allowed.map_err(|error| PlanError(error.to_string()))
-    }
-
-    /// Like [`Self::check_format_level`], for `cluster.data.dirs` alone.
-    pub(super) fn check_replica_directories(&self, level: FormatLevel) -> Result<(), PlanError> {
-        if self.cluster.as_ref().is_none_or(|cluster| cluster.further_folders.is_empty()) {
-            return Ok(());
-        }
-        level
-            .require(FormatLevel::REPLICA_DIRECTORIES, "cluster.data.dirs")
-            .map_err(|error| PlanError(error.to_string()))
     }
 
     fn check_journal(&self, config: &Config) -> Result<(), PlanError> {

@@ -4,10 +4,7 @@ use std::sync::{Arc, Weak};
 
 use klamm_broker::ReplicaStores;
 use klamm_model::{ShardId, StorageClass};
-use klamm_store::{
-    Backend, ShardStore,
-    internal::{Adapter, JournalSource, ReadOnlyDriver},
-};
+use klamm_store::{Backend, JournalSource, ReadOnlyDriver, ShardStore};
 
 use super::{StoreLocation, Stores};
 
@@ -26,7 +23,7 @@ impl ReplicaStores for ReadOnlyStores {
             }
             _ => (Arc::clone(configured), JournalSource::Shared(configured.driver(shard))),
         };
-        let (driver, log, pace) = (Adapter::wrap(ReadOnlyDriver(source)), backend.blobs(), backend.pace());
+        let (driver, log, pace) = (Arc::new(ReadOnlyDriver(source)), backend.blobs(), backend.pace());
         let (index, cache) =
             (stores.index_blobs().unwrap_or_else(|| backend.blobs()), Arc::clone(&stores.cache));
         Some(match class {

@@ -16,8 +16,8 @@ use klamm_store_raft::{ReplicaLogs, Replicas, SHARED_LOG_SHARD_ID, Scale};
 use tokio::sync::watch;
 
 use super::{
-    REPLICAS_DIRECTORY, StoreError, StorePlan, clamp_format_level, connect_to_store_error, fatal_handler,
-    start_space_monitor, verify,
+    REPLICAS_DIRECTORY, StoreError, StorePlan, connect_to_store_error, fatal_handler, start_space_monitor,
+    verify,
 };
 use crate::{
     Config,
@@ -55,7 +55,7 @@ fn scale(config: &Config, memory_bytes: u64, directories: usize) -> Scale {
     }
 }
 
-async fn lock_folder(env: &Env, path: &Path) -> Result<(DataFolder, bool), StoreError> {
+async fn lock_folder(env: &Env, path: &Path) -> Result<DataFolder, StoreError> {
     let folder = DataFolder::open(&env.disk, path).await?;
     let names = env.disk.list(path).await.unwrap_or_default();
     if names.iter().any(|name| name.starts_with("shard-")) {
@@ -65,7 +65,7 @@ async fn lock_folder(env: &Env, path: &Path) -> Result<(DataFolder, bool), Store
             path.display()
         )));
     }
-    Ok((folder, names.iter().any(|name| name == REPLICAS_DIRECTORY)))
+    Ok(folder)
 }
 
 async fn open_log(
@@ -76,7 +76,7 @@ async fn open_log(
     is_alone: bool,
 ) -> Result<ReplicaFolder, StoreError> {
     if !is_alone {
-        folder.raise_format(&*env.disk, FormatLevel::REPLICA_DIRECTORIES).await?;
+        folder.raise_format(&*env.disk, FormatLevel::OLDEST_SERVED).await?;
     }
     let monitor = start_space_monitor(env, &folder, config).await;
     let options = Options {
@@ -133,13 +133,7 @@ async fn open_folders(
             Err(error) => leave_out(path, error)?,
         }
     }
-    // The metadata is not loaded yet, but a used directory has recorded the cluster's level.
-    let level_max = clamp_format_level(config.klamm_format_level_max, FormatLevel::NEWEST);
-    let levels = locked.iter().filter(|(_, is_used)| *is_used).map(|(folder, _)| folder.format_level());
-    plan.check_replica_directories(
-        levels.max().unwrap_or(clamp_format_level(config.klamm_format_level_initial, level_max)),
-    )?;
-    for (folder, _) in locked {
+    for folder in locked {
         let path = folder.path().to_owned();
         match open_log(env, config, folder, failure, is_alone).await {
             Ok(folder) => opened.push(folder),

@@ -9,7 +9,7 @@ use klamm_env::Env;
 use klamm_member::{Disks, JournalEnds, JournalPolicy, MarkScope, Marks, StoreComparison, VerifyError};
 use klamm_model::{BrokerId, ShardId, Slot, StorageClass};
 use klamm_recovery::{OpenedShard, RecoveryError, RemoteStores};
-use klamm_store::{Backend, Blobs, ShardStore, internal::Adapter};
+use klamm_store::{Backend, Blobs, ShardStore};
 use tokio::time::timeout;
 
 use super::{
@@ -22,8 +22,6 @@ impl Stores {
     /// Checks that the configuration and the data directories have all shards of the metadata, and notes the directory of each.
     async fn find_shards(&self, cluster: &Cluster) -> Result<(), VerifyError> {
         let disk = &*self.env.disk;
-        let level = if cluster.id().is_some() { cluster.format_level() } else { self.initial_level };
-        self.plan.check_format_level(level).map_err(refused)?;
         roles::check_classes(cluster, &self.plan.classes()).map_err(refused)?;
         let found = layout::find_shards(disk, &self.plan, cluster).await.map_err(refused)?;
         layout::check_shards_match_metadata(disk, &self.plan, cluster, &found).await.map_err(refused)?;
@@ -237,7 +235,7 @@ impl RemoteStores for Stores {
                 }
                 None => self.backends[url].driver(shard),
             };
-            remains = Some(Adapter::wrap(self.remote_shard(shard, driver, &*self.backends[url])));
+            remains = Some(Arc::new(self.remote_shard(shard, driver, &*self.backends[url])));
         }
         Ok(store.map(|store| OpenedShard { store, remains }))
     }

@@ -21,7 +21,7 @@ pub(crate) struct MaterializedView {
     #[serde(default)]
     pub(crate) has_standard_rules: bool,
     pub(crate) owner: Caller,
-    /// The result of [`Host::new_owner`](crate::Host::new_owner) for `owner`. Since format level 4.
+    /// The result of [`Host::new_owner`](crate::Host::new_owner) for `owner`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) stored_owner: Option<String>,
     pub(crate) source: ViewSource,

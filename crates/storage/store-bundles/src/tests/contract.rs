@@ -25,14 +25,14 @@ struct BundlesHarness<const IS_UNCHAINED: bool>(Arc<Store>);
 
 #[async_trait]
 impl<const IS_UNCHAINED: bool> Harness for BundlesHarness<IS_UNCHAINED> {
-    type Driver = Arc<dyn Driver>;
+    type Driver = dyn Driver;
 
     async fn fresh() -> Self {
         Self(Store::new())
     }
 
     async fn handle(&self) -> Arc<Self::Driver> {
-        Arc::new(if IS_UNCHAINED { unchained(&self.0) } else { self.0.broker(1).driver(SHARD) })
+        if IS_UNCHAINED { unchained(&self.0) } else { self.0.broker(1).driver(SHARD) }
     }
 
     async fn damage(&self, name: Name) -> bool {
@@ -104,5 +104,5 @@ async fn bundled_entries_are_confirmed_without_the_direct_store() {
     Owner::new(&broker, SHARD.0).await.write_all(&[1, 2, 3]).await;
     assert!(!store.bundles().await.is_empty());
     assert_eq!(store.scan(SHARD.0).await.unwrap(), [1, 2, 3]);
-    assert_eq!(Carrier::new(Arc::new(unchained(&store)), SHARD).tail().await.unwrap().next.slot, Slot(4));
+    assert_eq!(Carrier::new(unchained(&store), SHARD).tail().await.unwrap().next.slot, Slot(4));
 }

@@ -4,7 +4,7 @@
 //! of its part. The positions in the segment's directory run through all parts, in the order of this table.
 
 use bytes::{Buf as _, BufMut as _};
-use klamm_model::{FormatLevel, Slot, record_format_level_use};
+use klamm_model::Slot;
 
 use super::{FormatError, append_frame_checksum, begin_frame, name::PartId, validated_frame_body};
 
@@ -49,7 +49,6 @@ impl PartTable {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        record_format_level_use(FormatLevel::LIFETIME_PARTS);
         let mut out = begin_frame(MAGIC, VERSION, 9 + self.0.len() * ENTRY_BYTES);
         for Part { id, bytes, .. } in &self.0 {
             out.put_u32(id.generation);

@@ -18,7 +18,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_env::{Disk, File, FolderLock, OpenMode, OsDisk};
 use klamm_model::Slot;
-use klamm_store::{Driver, Name, PutError, Segments, Written, internal::Adapter};
+use klamm_store::{Driver, Name, PutError, Segments, Written};
 use klamm_store_file::{FileStore, OpenedStore, Options};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -194,7 +194,7 @@ pub(crate) async fn poll_once<T>(future: &mut Pin<Box<impl Future<Output = T>>>)
 }
 
 /// Waits until the store's free capacity is in the range `wanted`, and returns it.
-async fn wait_for_room(store: &Adapter<FileStore>, wanted: RangeInclusive<u64>) -> u64 {
+async fn wait_for_room(store: &FileStore, wanted: RangeInclusive<u64>) -> u64 {
     for _ in 0..2000 {
         if wanted.contains(&store.room()) {
             return store.room();

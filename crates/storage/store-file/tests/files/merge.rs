@@ -19,8 +19,7 @@ use bytes::Bytes;
 use klamm_env::{Disk, File, FolderLock, OpenMode, OsDisk};
 use klamm_model::{PartitionId, Slot, TopicId};
 use klamm_store::{
-    BatchAt, BatchTime, Merge, Place, SegmentError, SegmentId, SegmentInfo, Segments, flatten,
-    internal::Adapter,
+    BatchAt, BatchTime, Merge, MergeKind, Place, SegmentError, SegmentId, SegmentInfo, Segments, flatten,
 };
 use klamm_store_file::{FileStore, OpenedStore};
 use parking_lot::Mutex;
@@ -197,7 +196,7 @@ fn merge(infos: &[SegmentInfo]) -> Merge {
 }
 
 /// Checks that each retained batch is present exactly once, with the right bytes.
-async fn check_retained_batches(store: &Adapter<FileStore>) {
+async fn check_retained_batches(store: &FileStore) {
     let list = Segments::list(store).await.unwrap();
     for (number, from) in [(1, 3), (2, 12)] {
         let mut offsets = Vec::new();
@@ -254,7 +253,7 @@ async fn merge_survives_a_crash_after_any_step() {
         let temp = Temp::fast();
         let infos = write_three_segments(&temp).await;
         let (opened, state) = open(&temp, changes).await;
-        let result = opened.files.merge(&merge(&infos)).await;
+        let result = opened.files.merge(&merge(&infos), MergeKind::Copy).await;
         for id in opened.files.replaced() {
             let _ = Segments::delete(&*opened.files, id).await;
         }
@@ -277,7 +276,7 @@ async fn merge_survives_a_crash_after_any_step() {
         replaced += opened.report.replaced;
         // After the restart, a failed merge can be repeated.
         if result.is_err() {
-            opened.files.merge(&merge(&infos)).await.unwrap().unwrap();
+            opened.files.merge(&merge(&infos), MergeKind::Copy).await.unwrap().unwrap();
         }
         check_retained_batches(&opened.files).await;
         opened.files.close().await;
@@ -295,7 +294,7 @@ async fn merge_on_a_full_disk_fails_without_side_effects() {
     let (opened, state) = open(&temp, u64::MAX).await;
     let before = journal_file_names(&temp);
     state.full.store(true, Ordering::Relaxed);
-    let refused = opened.files.merge(&merge(&infos)).await;
+    let refused = opened.files.merge(&merge(&infos), MergeKind::Copy).await;
     assert!(matches!(&refused, Err(SegmentError::Io(what)) if what.contains("merge.tmp")), "{refused:?}");
     assert_eq!(journal_file_names(&temp), before);
     state.full.store(false, Ordering::Relaxed);
@@ -310,11 +309,11 @@ async fn merge_on_a_full_disk_fails_without_side_effects() {
         }
     };
     let merge = merge(&infos);
-    let (refused, ()) = tokio::join!(opened.files.merge(&merge), full_later);
+    let (refused, ()) = tokio::join!(opened.files.merge(&merge, MergeKind::Copy), full_later);
     assert!(matches!(&refused, Err(SegmentError::Io(_))), "{refused:?}");
     assert_eq!(journal_file_names(&temp), before);
     state.full.store(false, Ordering::Relaxed);
-    opened.files.merge(&merge).await.unwrap().unwrap();
+    opened.files.merge(&merge, MergeKind::Copy).await.unwrap().unwrap();
     check_retained_batches(&opened.files).await;
     opened.files.close().await;
 }
@@ -326,7 +325,7 @@ async fn canceled_merge_leaves_a_consistent_store() {
         let infos = write_three_segments(&temp).await;
         let (opened, _) = open(&temp, u64::MAX).await;
         let request = merge(&infos);
-        let mut merging = Box::pin(opened.files.merge(&request));
+        let mut merging = Box::pin(opened.files.merge(&request, MergeKind::Copy));
         for _ in 0..polls {
             if poll_once(&mut merging).await.is_some() {
                 break;
@@ -351,7 +350,7 @@ async fn listing_waits_for_a_canceled_merge_to_commit() {
     let (opened, state) = open(&temp, u64::MAX).await;
     let permits = state.renames.forget_permits(usize::MAX);
     let request = merge(&infos);
-    let mut merging = Box::pin(opened.files.merge(&request));
+    let mut merging = Box::pin(opened.files.merge(&request, MergeKind::Copy));
     let renames = state.renames_started.load(Ordering::Relaxed);
     while state.renames_started.load(Ordering::Relaxed) == renames {
         assert!(poll_once(&mut merging).await.is_none(), "it waits for its name");
@@ -385,7 +384,7 @@ async fn damaged_and_foreign_segments_are_refused() {
     let temp = Temp::new();
     let infos = write_three_segments(&temp).await;
     let opened = temp.open().await;
-    let info = opened.files.merge(&merge(&infos)).await.unwrap().unwrap();
+    let info = opened.files.merge(&merge(&infos), MergeKind::Copy).await.unwrap().unwrap();
     opened.files.close().await;
     let path = temp.path().join("journal/00000000000000000000-1.seg");
     let original = std::fs::read(&path).unwrap();
@@ -438,7 +437,7 @@ async fn segment_of_the_highest_generation_is_not_merged() {
     let temp = Temp::new();
     let infos = write_three_segments(&temp).await;
     let opened = temp.open().await;
-    opened.files.merge(&merge(&infos)).await.unwrap().unwrap();
+    opened.files.merge(&merge(&infos), MergeKind::Copy).await.unwrap().unwrap();
     opened.files.close().await;
     drop(opened);
     let path = temp.path().join("journal/00000000000000000000-1.seg");
@@ -453,7 +452,7 @@ async fn segment_of_the_highest_generation_is_not_merged() {
     let forged = Segments::list(&*opened.files).await.unwrap();
     let id = SegmentId { first: Slot(0), generation: u32::MAX };
     assert_eq!(forged[0].id, id);
-    let refused = opened.files.merge(&merge(&forged[..1])).await;
+    let refused = opened.files.merge(&merge(&forged[..1]), MergeKind::Copy).await;
     assert!(matches!(&refused, Err(SegmentError::Damaged { id: bad, .. }) if *bad == id), "{refused:?}");
     assert_eq!(Segments::list(&*opened.files).await.unwrap(), forged, "it can be read as before");
     opened.files.close().await;

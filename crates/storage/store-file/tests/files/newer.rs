@@ -1,6 +1,6 @@
 //! A snapshot chunk of a later release is told from a damaged one.
 
-use klamm_store::{SnapshotError, entry::crc32c};
+use klamm_store::entry::crc32c;
 
 use crate::temp::Temp;
 
@@ -22,7 +22,6 @@ async fn chunk_of_a_later_version_is_not_damage() {
         }
         std::fs::write(&path, file).unwrap();
         let error = snapshots.get(name).await.unwrap_err();
-        assert!(matches!(error, SnapshotError::Damaged { .. }), "{error}");
-        assert_eq!(snapshots.is_newer(name), is_newer, "{error}");
+        assert_eq!(error.fault(), klamm_store::Fault::undecodable(is_newer), "{error}");
     }
 }

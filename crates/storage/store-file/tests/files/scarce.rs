@@ -8,7 +8,6 @@ use std::{
 use klamm_model::Slot;
 use klamm_store::{
     Driver, Name, PutError, SegmentError, SegmentId, Segments, SnapshotError, Snapshots, Written,
-    internal::Adapter,
 };
 use tokio::sync::Semaphore;
 
@@ -123,11 +122,7 @@ async fn a_snapshot_that_cannot_be_opened_now_is_neither_damaged_nor_missing() {
 
 /// Checks that, after the put of slot `first + 1` and the roll behind it were rejected, a new entry at that slot lands in the file `first`,
 /// and the next one in a new file.
-async fn check_entries_land_in_the_right_files(
-    store: &Adapter<klamm_store_file::FileStore>,
-    temp: &Temp,
-    first: u64,
-) {
+async fn check_entries_land_in_the_right_files(store: &klamm_store_file::FileStore, temp: &Temp, first: u64) {
     let slot = first + 1;
     put(store, &entry(2, slot, b"takeover")).await.unwrap();
     // A store that has just found the disk full rejects the roll immediately, and retries the allocation in the background.

@@ -6,7 +6,6 @@ use futures_util::future::join_all;
 use klamm_model::{PartitionId, Slot, TopicId};
 use klamm_store::{
     BatchAt, BatchTime, Place, SegmentError, SegmentId, SegmentInfo, Segments, Snapshots, flatten,
-    internal::Adapter,
 };
 use klamm_store_file::FileStore;
 
@@ -25,7 +24,7 @@ fn batch_bytes(number: u8, offset: i64) -> Vec<u8> {
 }
 
 /// Puts entries of epoch 1 at these slots. Each has one batch for each of three partitions, with a dummy header before each batch.
-async fn fill(store: &Adapter<FileStore>, slots: std::ops::Range<u64>) -> Batches {
+async fn fill(store: &FileStore, slots: std::ops::Range<u64>) -> Batches {
     let mut batches = Vec::new();
     for slot in slots {
         let mut payload = Vec::new();
@@ -53,7 +52,7 @@ async fn fill(store: &Adapter<FileStore>, slots: std::ops::Range<u64>) -> Batche
 }
 
 /// Checks that all batches in a segment match the bytes that were written.
-async fn check_segment(store: &Adapter<FileStore>, info: &SegmentInfo) {
+async fn check_segment(store: &FileStore, info: &SegmentInfo) {
     assert_eq!(info.extents.len(), 3);
     for extent in &info.extents {
         let number = extent.partition.topic.0[0];

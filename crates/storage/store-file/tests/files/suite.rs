@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use klamm_store::{Name, internal::Adapter, suite::Harness};
+use klamm_store::{Name, suite::Harness};
 use klamm_store_file::{FileStore, OpenedStore};
 use tokio::sync::Mutex;
 
@@ -16,7 +16,7 @@ struct FileHarness {
 
 #[async_trait]
 impl Harness for FileHarness {
-    type Driver = Adapter<FileStore>;
+    type Driver = FileStore;
     const CUTS_TORN_TAIL: bool = true;
     const FREED_SLOTS_STAY_TAKEN: bool = true;
 
@@ -24,7 +24,7 @@ impl Harness for FileHarness {
         Self { temp: Temp::fast(), opened: Mutex::default() }
     }
 
-    async fn handle(&self) -> Arc<Adapter<FileStore>> {
+    async fn handle(&self) -> Arc<FileStore> {
         let mut opened = self.opened.lock().await;
         if opened.is_none() {
             *opened = Some(self.temp.open().await);

@@ -10,7 +10,6 @@ use klamm_env::{Disk, OsDisk};
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{
     Driver, Entry, EntryHash, EntryKind, Header, Key, Listing, Name, Nonce, PutError, Written, entry::crc32c,
-    internal::Adapter,
 };
 use klamm_store_file::{FatalHandler, FileStore, OpenError, OpenedStore, Options};
 use klamm_testing::TempDir;
@@ -103,23 +102,23 @@ pub(crate) fn entry(epoch: u32, slot: u64, payload: &[u8]) -> Entry {
 }
 
 /// Puts an entry and waits until it is durable.
-pub(crate) async fn put(store: &Adapter<FileStore>, entry: &Entry) -> Result<(), PutError> {
+pub(crate) async fn put(store: &FileStore, entry: &Entry) -> Result<(), PutError> {
     store.put(Name::Entry(entry.header.key), entry.encode(), Written::ignore()).await
 }
 
 /// Reads the entry at a key, and verifies both its checksums.
-pub(crate) async fn get(store: &Adapter<FileStore>, key: Key) -> Option<Entry> {
+pub(crate) async fn get(store: &FileStore, key: Key) -> Option<Entry> {
     Driver::get(store, Name::Entry(key)).await.unwrap().map(|value| Entry::decode(&value).unwrap())
 }
 
 /// Returns the epoch and slot of each entry in the journal.
-pub(crate) async fn keys(store: &Adapter<FileStore>) -> Vec<(u32, u64)> {
+pub(crate) async fn keys(store: &FileStore) -> Vec<(u32, u64)> {
     let names = Driver::list(store, Listing::EntriesBelow(Slot(u64::MAX))).await.unwrap();
     let pair = |name: &Name| if let Name::Entry(key) = name { (key.epoch.0, key.slot.0) } else { panic!() };
     names.iter().map(pair).collect()
 }
 
 /// Puts a head marker at `slot`.
-pub(crate) async fn put_head(store: &Adapter<FileStore>, slot: u64) -> Result<(), PutError> {
+pub(crate) async fn put_head(store: &FileStore, slot: u64) -> Result<(), PutError> {
     store.put(Name::Head(Slot(slot)), vec![Bytes::from_static(b"marker")], Written::ignore()).await
 }

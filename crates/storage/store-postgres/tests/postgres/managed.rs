@@ -1,7 +1,7 @@
 //! Tests of what managed servers do: few connections, rotated passwords, and a storage service in place of `fsync`.
 #![allow(clippy::disallowed_methods, reason = "it writes a password's file")]
 
-use std::{fs, sync::Arc};
+use std::fs;
 
 use futures_util::future::join_all;
 use klamm_store::suite;
@@ -26,7 +26,7 @@ async fn a_broker_makes_do_with_the_connections_that_it_gets() {
         server.sql(&format!("ALTER ROLE guest CONNECTION LIMIT {limit}; {DISCONNECT_GUEST}")).unwrap();
         let store =
             open_ready(&format!("{}?schema=of_{limit}", server.url().replace("klamm:", "guest:"))).await;
-        let (driver, blobs) = (Arc::new(store.driver(suite::SHARD)), store.blobs());
+        let (driver, blobs) = (store.driver(suite::SHARD), store.blobs());
         let put = async |number| blobs.put(&format!("a/{number}"), vec!["blob".into()]).await.unwrap();
         let puts = async {
             for round in 0..5 {

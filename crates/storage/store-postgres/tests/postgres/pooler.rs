@@ -1,7 +1,5 @@
 //! Tests of the PostgreSQL backend behind a real PgBouncer.
 
-use std::sync::Arc;
-
 use futures_util::future::join_all;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{Key, Name, Written, flatten, suite};
@@ -26,7 +24,7 @@ async fn clusters_share_sessions_in_transaction_mode() {
     let url = &pooler.url();
     let clusters = ["one", "two"].map(|schema| async move {
         let store = open_ready(&format!("{url}?schema={schema}")).await;
-        suite::appends_during(&Arc::new(store.driver(suite::SHARD)), async {}).await;
+        suite::appends_during(&store.driver(suite::SHARD), async {}).await;
         let driver = &store.driver(ShardId(0));
         // More calls than connections, each larger than the pooler's buffer.
         let calls = (0..40).map(|slot| async move {
@@ -63,7 +61,7 @@ async fn session_mode_works_and_statement_mode_is_refused() {
     assert_refused(&pooler.url().replace(PASSWORD, "Wrong-4711"), "user and password").await;
     let pooler = server.pgbouncer("session").unwrap();
     let store = open_ready(&pooler.url()).await;
-    suite::appends_during(&Arc::new(store.driver(suite::SHARD)), async {}).await;
+    suite::appends_during(&store.driver(suite::SHARD), async {}).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

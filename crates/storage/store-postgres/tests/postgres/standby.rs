@@ -1,6 +1,6 @@
 //! A primary with a synchronous standby: no call succeeds before the standby has its data.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use klamm_model::{Epoch, Slot};
 use klamm_store::{Key, Name, PutError, Written, suite};
@@ -69,5 +69,5 @@ async fn a_hanging_host_does_not_hide_the_new_primary() {
     primary.freeze();
     standby.promote().unwrap();
     let store = open_ready(&primary.url_with(&standby)).await;
-    suite::appends_during(&Arc::new(store.driver(suite::SHARD)), async {}).await;
+    suite::appends_during(&store.driver(suite::SHARD), async {}).await;
 }

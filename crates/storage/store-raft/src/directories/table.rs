@@ -9,7 +9,6 @@ use std::{
 
 use klamm_env::Env;
 use klamm_machine::{Corrupt, Format as _, PayloadReader, codec};
-use klamm_model::{FormatLevel, record_format_level_use};
 use klamm_store::entry::crc32c;
 
 use crate::codec::RaftFormat;
@@ -104,7 +103,6 @@ impl TableFile {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        record_format_level_use(FormatLevel::REPLICA_DIRECTORIES);
         let mut bytes = [&[TABLE_VERSION], &RaftFormat::to_bytes(self)[..]].concat();
         bytes.extend(crc32c([&bytes[..]]).to_be_bytes());
         bytes

@@ -126,9 +126,7 @@ pub(crate) fn revise(
     let [mut lost, gone] = occasion.lost_disks(table, &survey.nodes);
     let is_requested = matches!(occasion, Occasion::Balance);
     lost.retain(|disk| !is_requested || !survey.contents.contains_key(disk));
-    let mut next = PlacementTable { lost, ..table.clone() };
-    next.is_original |= table.version == 0 && survey.founded.is_empty();
-    next.is_self_balancing |= next.is_original || is_requested;
+    let mut next = PlacementTable { lost, is_original: true, is_self_balancing: true, ..table.clone() };
     let mut layout = model(&next, survey, shards, occasion);
     layout.complete(|id| ShardId(id).replicas());
     let stranded = layout.rebuild(&gone);
@@ -146,10 +144,7 @@ pub(crate) fn revise(
     }
     // Racks change one broker at a time, so only an operator knows when they are final.
     let are_racks_final = next.racks.iter().all(|(id, rack)| layout.disks[id].rack == *rack);
-    let is_settled = matches!(occasion, Occasion::Routine { .. })
-        && next.is_self_balancing
-        && are_racks_final
-        && are_all_up;
+    let is_settled = matches!(occasion, Occasion::Routine { .. }) && are_racks_final && are_all_up;
     let is_due = is_settled
         && layout
             .groups

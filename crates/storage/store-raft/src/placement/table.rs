@@ -7,7 +7,6 @@ use std::{
 
 use bytes::Bytes;
 use klamm_machine::{Corrupt, Format as _, PayloadReader, codec};
-use klamm_model::{FormatLevel, record_format_level_use};
 use klamm_store::entry::crc32c;
 
 use super::{Nodes, place_by_hash};
@@ -19,9 +18,8 @@ pub(crate) const TABLE_BLOB_PREFIX: &str = "placement/";
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct PlacementTable {
     pub(crate) version: u64,
-    /// True if the cluster has had a table from its start. Such a cluster balances itself.
+    /// Both are always set. The previous release repairs and balances only a table that has them.
     pub(crate) is_original: bool,
-    /// True if replicas move when the disks fill unevenly.
     pub(crate) is_self_balancing: bool,
     /// The disks over which the replicas were spread, with their racks at that time.
     pub(crate) racks: BTreeMap<u64, String>,
@@ -53,7 +51,6 @@ impl PlacementTable {
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        record_format_level_use(FormatLevel::STORED_PLACEMENT);
         let body = RaftFormat::to_bytes(self);
         [&crc32c([&body[..]]).to_be_bytes()[..], &body].concat().into()
     }

@@ -12,10 +12,8 @@ use std::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_env::Env;
-use klamm_model::{FormatLevel, Slot};
-use klamm_store::{
-    AppendError, Entry, Head, Journal, ReadError, Tail, TrimError, Written, flatten, internal::Adapter,
-};
+use klamm_model::Slot;
+use klamm_store::{AppendError, Entry, Head, Journal, ReadError, Tail, TrimError, Written, flatten};
 use klamm_store_file::FileStore;
 use klamm_testing::TempDir;
 use openraft::RaftSnapshotBuilder as _;
@@ -64,7 +62,7 @@ struct Replica {
     /// The segment's bytes.
     expected: Bytes,
     entry_reads: Arc<AtomicUsize>,
-    _store: Arc<Adapter<FileStore>>,
+    _store: Arc<FileStore>,
     folder: TempDir,
 }
 
@@ -110,7 +108,7 @@ impl Replica {
     }
 
     /// Retires the log's oldest file as a kept file, as garbage collection does. Returns its first slot.
-    async fn keep_file(&mut self, level: FormatLevel) -> Slot {
+    async fn keep_file(&mut self) -> Slot {
         let log = Arc::clone(&self.machine.storage.log);
         let (slots, _) = log.files().remove(0);
         let positions = log.seal_as_kept_file(slots.clone()).await.expect("it is sealed");
@@ -118,7 +116,6 @@ impl Replica {
             let mut plan = self.machine.storage.relocation.lock();
             plan.positions.extend(positions.into_iter().map(|(slot, at)| (slot, (slots.start, at))));
             plan.horizon = slots.end;
-            plan.format_level = level;
         }
         self.machine.build_snapshot().await.expect("it is saved");
         log.trim(slots.end).await.expect("it is trimmed");
@@ -168,11 +165,11 @@ async fn batches_are_read_without_their_entries_and_without_a_copy() {
 async fn a_segment_of_small_batches_is_written_once_and_has_few_pieces() {
     const COUNT: usize = 5000;
     let mut replica = Replica::with_batches(COUNT).await;
-    let first = replica.keep_file(FormatLevel::PIECE_TABLES).await;
+    let first = replica.keep_file().await;
     assert_eq!((replica.stored().pieces().len(), replica.value_file_bytes().await), (COUNT, 0));
     replica.check_bytes().await;
 
-    let second = replica.keep_file(FormatLevel::PIECE_TABLES).await;
+    let second = replica.keep_file().await;
     // Two pages, each with a count and a CRC.
     let table_bytes = COUNT * ENCODED_PIECE_BYTES + 2 * 8;
     assert_eq!((replica.stored().pieces().len(), replica.value_file_bytes().await), (2, table_bytes));
@@ -196,8 +193,8 @@ async fn a_segment_of_small_batches_is_written_once_and_has_few_pieces() {
 #[tokio::test]
 async fn emptying_kept_files_sorts_their_batches_by_partition() {
     let mut replica = Replica::with_batches(400).await;
-    let first = replica.keep_file(FormatLevel::PIECE_TABLES).await;
-    let second = replica.keep_file(FormatLevel::PIECE_TABLES).await;
+    let first = replica.keep_file().await;
+    let second = replica.keep_file().await;
     for file in [first, second] {
         replica.machine.storage.relocation.lock().files = BTreeSet::from([file]);
         replica.machine.build_snapshot().await.expect("it is saved");
@@ -208,19 +205,10 @@ async fn emptying_kept_files_sorts_their_batches_by_partition() {
 }
 
 #[tokio::test]
-async fn format_level_1_has_no_piece_tables() {
-    let mut replica = Replica::with_batches(100).await;
-    replica.keep_file(FormatLevel::FIRST).await;
-    assert!(matches!(replica.stored().pieces(), [Piece { location: Location::File { .. }, .. }]));
-    assert_eq!(replica.value_file_bytes().await, 100 * BATCH_BYTES);
-    replica.check_bytes().await;
-}
-
-#[tokio::test]
 async fn a_lost_piece_table_does_not_keep_other_values_in_the_log() {
     let mut replica = Replica::with_batches(100).await;
-    let first = replica.keep_file(FormatLevel::PIECE_TABLES).await;
-    replica.keep_file(FormatLevel::PIECE_TABLES).await;
+    let first = replica.keep_file().await;
+    replica.keep_file().await;
     let (disk, before) = (replica.machine.storage.clone(), replica.stored());
     disk.files.keep_only(&BTreeSet::new()).await.expect("the table is deleted");
     assert!(disk.read(&before).await.is_err());

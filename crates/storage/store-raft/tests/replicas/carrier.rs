@@ -29,7 +29,7 @@ static CLUSTER: Mutex<Option<(Arc<Mutex<TestCluster>>, u32)>> = Mutex::const_new
 
 #[async_trait]
 impl Harness for Replicated {
-    type Driver = Arc<dyn Driver>;
+    type Driver = dyn Driver;
 
     const SEEDS: u64 = 2;
     const MOMENTS_EVERY: usize = 16;
@@ -45,9 +45,9 @@ impl Harness for Replicated {
     }
 
     /// Returns a driver on the next broker, in round-robin order.
-    async fn handle(&self) -> Arc<Arc<dyn Driver>> {
+    async fn handle(&self) -> Arc<dyn Driver> {
         let number = self.handles.fetch_add(1, Ordering::Relaxed) as usize % 3;
-        Arc::new(self.cluster.lock().await.backend(number).driver(self.shard))
+        self.cluster.lock().await.backend(number).driver(self.shard)
     }
 
     /// Stops all brokers, and then starts them again.

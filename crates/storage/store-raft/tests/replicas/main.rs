@@ -15,8 +15,8 @@ use std::{
 };
 
 use klamm_env::{Disk, Env, Listener, OsDisk};
-use klamm_model::{Epoch, FormatLevel, ShardId};
-use klamm_store::{Backend, Claim, Journal, Nonce, ShardStore, acquire, internal::Adapter};
+use klamm_model::{Epoch, ShardId};
+use klamm_store::{Backend, Claim, Journal, Nonce, ShardStore, acquire};
 use klamm_store_file::{FileStore, OpenedStore, Options};
 use klamm_store_raft::{SHARED_LOG_SHARD_ID, Settings, open};
 use klamm_testing::{TempDir, servers::free_port};
@@ -64,7 +64,7 @@ async fn log(folder: &Path) -> OpenedStore {
 /// A running broker of the test cluster.
 struct Broker {
     backend: Arc<dyn Backend>,
-    files: Arc<Adapter<FileStore>>,
+    files: Arc<FileStore>,
     log: Arc<dyn Journal>,
 }
 
@@ -134,7 +134,6 @@ impl TestCluster {
         let store = ShardStore { journal, ..opened.store };
         let backend = open(Env::os(), folder, store, listener, settings).await;
         let (backend, files) = (backend.expect("it opens"), opened.files);
-        backend.set_format_level(FormatLevel::NEWEST);
         self.brokers[number] = Some(Broker { backend, files, log });
     }
 

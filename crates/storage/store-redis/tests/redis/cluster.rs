@@ -1,9 +1,9 @@
 //! Tests that one node of a Redis cluster can serve a shard, or a folder of blobs, on its own.
 
-use std::{process::Command, sync::Arc};
+use std::process::Command;
 
 use klamm_model::Slot;
-use klamm_store::{Driver as _, Listing, suite};
+use klamm_store::{Listing, suite};
 
 use crate::{server, shared::open_ready};
 
@@ -20,7 +20,7 @@ async fn all_commands_stay_within_a_node_of_a_cluster() {
     // The cluster takes a moment to notice that all hash slots are assigned.
     while store.blobs().list("any").await.is_err() {}
     suite::blobs(|| async { store.blobs() }).await;
-    let driver = Arc::new(store.driver(suite::SHARD));
+    let driver = store.driver(suite::SHARD);
     suite::appends_during(&driver, async {}).await;
     driver.delete(&driver.list(Listing::EntriesBelow(Slot(u64::MAX))).await.unwrap()).await.unwrap();
 }

@@ -4,7 +4,6 @@
 use std::{
     fs,
     process::{Child, Command, Stdio},
-    sync::Arc,
     time::Duration,
 };
 
@@ -57,7 +56,7 @@ impl Drop for Sentinel {
 #[ignore = "needs Redis: ./test main"]
 async fn writes_wait_for_the_replicas_that_keep_up() {
     let Some([master, replica]) = replicated() else { return };
-    let driver = Arc::new(open_ready(&master.url()).await.driver(suite::SHARD));
+    let driver = open_ready(&master.url()).await.driver(suite::SHARD);
     let other = open_ready(&format!("{}?prefix=other", master.url())).await.driver(suite::SHARD);
     let put = async |slot| {
         other
@@ -108,7 +107,7 @@ async fn sentinels_lead_to_the_new_master() {
             command.output().unwrap().stdout.starts_with(b"OK")
         };
         wait_until("the sentinel listens", || std::net::TcpStream::connect(("127.0.0.1", port)).is_ok());
-        let driver = Arc::new(open_ready(&url).await.driver(suite::SHARD));
+        let driver = open_ready(&url).await.driver(suite::SHARD);
         suite::appends_during(&driver, async {
             while !fail_over() {
                 sleep(Duration::from_millis(100)).await;
@@ -136,7 +135,7 @@ async fn the_demoted_master_of_a_cluster_is_left() {
             && run(server, &["CLUSTER", "NODES"]).contains("slave")
     };
     wait_until("the cluster is ready", || is_ready(&first) && is_ready(&second));
-    let driver = Arc::new(open_ready(&first.url()).await.driver(suite::SHARD));
+    let driver = open_ready(&first.url()).await.driver(suite::SHARD);
     // The URL's name leads to a replica for a while, and then to the master again.
     suite::appends_during(&driver, async {
         for server in [&second, &first] {

@@ -27,7 +27,7 @@ struct JournalHarness(ShardId);
 
 #[async_trait]
 impl Harness for JournalHarness {
-    type Driver = Arc<dyn Driver>;
+    type Driver = dyn Driver;
     const SEEDS: u64 = 4;
     // All seeds share one scenario's time limit, and object store emulators are slow on busy cores.
     const SECONDS_MAX: u64 = 300;
@@ -46,7 +46,7 @@ impl Harness for JournalHarness {
     async fn handle(&self) -> Arc<Self::Driver> {
         let server = SERVER.lock().await;
         let (_, store) = server.as_ref().expect("the test has one");
-        Arc::new(store.driver(self.0))
+        store.driver(self.0)
     }
 
     async fn restart(&self) -> Result<(), String> {

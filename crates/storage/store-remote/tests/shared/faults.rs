@@ -24,7 +24,7 @@ async fn run_blocking(server: &Arc<Mutex<Server>>, operation: fn(&mut Server) ->
 #[ignore = "needs a storage server: ./test main sql"]
 async fn appends_survive_server_restarts() {
     let Some(server) = server(&[]) else { return };
-    let driver = Arc::new(open_ready(&server.url()).await.driver(suite::SHARD));
+    let driver = open_ready(&server.url()).await.driver(suite::SHARD);
     let server = Arc::new(Mutex::new(server));
     let restarts = async {
         for _ in 0..3 {
@@ -44,7 +44,7 @@ async fn appends_survive_server_restarts() {
 #[ignore = "needs a storage server: ./test main sql"]
 async fn detects_a_restored_old_backup() {
     let Some(server) = server(&[]) else { return };
-    let driver = Arc::new(open_ready(&server.url()).await.driver(suite::SHARD));
+    let driver = open_ready(&server.url()).await.driver(suite::SHARD);
     let server = Arc::new(Mutex::new(server));
     suite::old_state_is_noticed(
         &driver,
@@ -59,7 +59,7 @@ async fn detects_a_restored_old_backup() {
 async fn lost_response_is_not_reported_as_success() {
     let Some(server) = server(&[]) else { return };
     let proxy = Proxy::new(server.port());
-    let driver = Arc::new(open_ready(&server.url_at(proxy.port())).await.driver(suite::SHARD));
+    let driver = open_ready(&server.url_at(proxy.port())).await.driver(suite::SHARD);
     let value = || vec![b"this one".as_slice().into()];
     proxy.lose_answers("this one", 1);
     let lost = driver.put(NAME, value(), Written::ignore()).await;

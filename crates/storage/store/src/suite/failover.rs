@@ -99,9 +99,8 @@ struct FailoverFixture {
 impl FailoverFixture {
     async fn new(connect: DriverFactory) -> Self {
         let primary = Arc::new(SimulatedPrimary::default());
-        let open = || -> Arc<dyn Journal> {
-            journal_over(&Arc::new(connect(Arc::<SimulatedPrimary>::clone(&primary))))
-        };
+        let open =
+            || -> Arc<dyn Journal> { journal_over(&connect(Arc::<SimulatedPrimary>::clone(&primary))) };
         let (journal, other) = (open(), open());
         let mut owner = Owner::take_over(&*journal, 1, 0).await;
         owner.append(&*journal, "a").await;
@@ -116,7 +115,7 @@ impl FailoverFixture {
     /// Reads the journal through a new client, because the driver under test may store values in a form of its own.
     async fn stored(&self) -> String {
         let driver = (self.connect)(Arc::<SimulatedPrimary>::clone(&self.primary));
-        describe(&*journal_over(&Arc::new(driver))).await
+        describe(&*journal_over(&driver)).await
     }
 }
 

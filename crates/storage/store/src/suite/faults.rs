@@ -45,14 +45,14 @@ impl HeldCall {
 }
 
 /// A driver that holds the calls that match a filter until the test releases them. Held calls are numbered in order of arrival.
-pub struct Held<D> {
+pub struct Held<D: ?Sized> {
     driver: Arc<D>,
     filter: Mutex<HoldFilter>,
     calls: Mutex<Vec<HeldCall>>,
     gets_ahead: usize,
 }
 
-impl<D: Driver> Held<D> {
+impl<D: Driver + ?Sized> Held<D> {
     /// Wraps a driver. No calls are held until a filter is set.
     pub fn new(driver: Arc<D>) -> Arc<Self> {
         Self::ahead(driver, 1)
@@ -167,7 +167,7 @@ impl<D: Driver> Held<D> {
 }
 
 #[async_trait]
-impl<D: Driver> Driver for Held<D> {
+impl<D: Driver + ?Sized> Driver for Held<D> {
     async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
         match self.hold_if_matching(Op::Put(name), &value) {
             Some(released) => released.await.expect("the test keeps the driver"),
@@ -220,12 +220,12 @@ struct FailureScript {
 }
 
 /// A driver that returns scripted failures, and behaves like the wrapped driver once the script is exhausted.
-pub struct Lossy<D> {
+pub struct Lossy<D: ?Sized> {
     driver: Arc<D>,
     script: Mutex<FailureScript>,
 }
 
-impl<D: Driver> Lossy<D> {
+impl<D: Driver + ?Sized> Lossy<D> {
     /// Wraps a driver, with an empty script.
     pub fn new(driver: Arc<D>) -> Arc<Self> {
         Arc::new(Self { driver, script: Mutex::default() })
@@ -248,7 +248,7 @@ impl<D: Driver> Lossy<D> {
 }
 
 #[async_trait]
-impl<D: Driver> Driver for Lossy<D> {
+impl<D: Driver + ?Sized> Driver for Lossy<D> {
     async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
         let lost = Err(PutError::Unknown("lost".to_owned()));
         let fate = self.script.lock().fates.pop_front().unwrap_or(Fate::Done);

@@ -68,13 +68,15 @@ impl<H: Harness<Driver: Segments>> Fixture<H> {
 
     /// Simulates a checkpoint up to `end` that becomes the head.
     fn checkpoint(&self, end: Slot) {
-        *self.head.lock() = (end, self.store.manifest(end));
+        let entries = self.store.manifest(end);
+        let pairs = entries.iter().map(|entry| (Bytes::copy_from_slice(entry.key()), entry.value()));
+        *self.head.lock() = (end, pairs.collect());
         self.store.head_moved(end);
     }
 
     /// Runs a merge, and then saves a checkpoint.
     async fn run_merge(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
-        let merged = self.store.merge(merge).await;
+        let merged = self.store.merge(merge, crate::MergeKind::Copy).await;
         let end = self.head.lock().0;
         self.checkpoint(end);
         merged
@@ -118,7 +120,7 @@ impl<H: Harness<Driver: Segments>> Fixture<H> {
         harness.restart().await.unwrap();
         let store = harness.handle().await;
         let (slot, manifest) = head.lock().clone();
-        store.begin(Epoch(2), slot, manifest).await.unwrap();
+        store.begin(Epoch(2), slot, Box::pin(futures_util::stream::iter([Ok(manifest)]))).await.unwrap();
         Self { harness, store, infos, head }
     }
 
@@ -184,7 +186,7 @@ fn expected_batch_time(base_offset: Offset) -> BatchTime {
 }
 
 /// Writes the journal entry for a slot, and returns its batches.
-async fn put(store: &impl Driver, slot: u64) -> Vec<(PartitionId, BatchAt)> {
+async fn put(store: &(impl Driver + ?Sized), slot: u64) -> Vec<(PartitionId, BatchAt)> {
     let (mut payload, mut batches) = (Vec::new(), Vec::new());
     let key = Key { epoch: Epoch(1), slot: Slot(slot) };
     for number in PARTITIONS {

@@ -92,13 +92,13 @@ pub(super) async fn late_takeover_into_a_trimmed_slot<H: Harness>(harness: H) {
 }
 
 /// An owner that keeps writing to its journal, with the headers of all entries that it has appended.
-struct ActiveOwner<D> {
+struct ActiveOwner<D: ?Sized> {
     journal: Arc<Carrier<D>>,
     owner: Owner,
     headers: Vec<Header>,
 }
 
-impl<D: Driver> ActiveOwner<D> {
+impl<D: Driver + ?Sized> ActiveOwner<D> {
     /// Appends entries and a checkpoint, trims the journal up to that checkpoint, and appends one more entry.
     async fn append_and_trim(&mut self) -> Result<(), AppendError> {
         for text in ["a", "b"] {

@@ -25,7 +25,7 @@ const IN_FLIGHT: usize = 16;
 ///
 /// # Panics
 /// If an acknowledged entry is not on the chain, or if appends never succeed again.
-pub async fn appends_during<D: Driver>(driver: &Arc<D>, fault: impl Future<Output = ()>) -> usize {
+pub async fn appends_during<D: Driver + ?Sized>(driver: &Arc<D>, fault: impl Future<Output = ()>) -> usize {
     let is_over = AtomicBool::new(false);
     let fault = async {
         fault.await;
@@ -39,7 +39,7 @@ pub async fn appends_during<D: Driver>(driver: &Arc<D>, fault: impl Future<Outpu
     acknowledged.len()
 }
 
-async fn appends_until<D: Driver>(driver: &Arc<D>, is_over: &AtomicBool) -> Vec<EntryHash> {
+async fn appends_until<D: Driver + ?Sized>(driver: &Arc<D>, is_over: &AtomicBool) -> Vec<EntryHash> {
     let (journal, mut acknowledged) = (journal_over(driver), Vec::new());
     for incarnation in 0..=u8::MAX {
         let Ok(mut owner) = Owner::try_take_over(&*journal, claim(1, incarnation)).await else { continue };
@@ -73,7 +73,7 @@ async fn appends_until<D: Driver>(driver: &Arc<D>, is_over: &AtomicBool) -> Vec<
 ///
 /// # Panics
 /// If the scan does not report the damage.
-pub async fn old_state_is_noticed<D: Driver>(
+pub async fn old_state_is_noticed<D: Driver + ?Sized>(
     driver: &Arc<D>,
     back_up: impl Future<Output = ()>,
     restore: impl Future<Output = ()>,

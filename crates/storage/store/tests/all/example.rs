@@ -68,14 +68,14 @@ impl Backend for MapBackend {
 
 #[async_trait]
 impl Harness for MapBackend {
-    type Driver = Arc<dyn Driver>;
+    type Driver = dyn Driver;
 
     async fn fresh() -> Self {
         Self::default()
     }
 
     async fn handle(&self) -> Arc<Self::Driver> {
-        Arc::new(self.driver(suite::SHARD))
+        self.driver(suite::SHARD)
     }
 }
 

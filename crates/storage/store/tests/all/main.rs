@@ -1,6 +1,5 @@
 //! Runs the carrier suite against the in-memory store, and against drivers with planted bugs.
 
-mod closed;
 mod example;
 mod memory;
 mod mutants;

@@ -115,8 +115,8 @@ async fn blobs() {
 #[tokio::test]
 async fn failover_scenarios_pass() {
     all_passed(&failover_outcomes(|store| store).await);
-    all_passed(&failover_outcomes(|store| Held::new(Arc::new(store))).await);
-    all_passed(&failover_outcomes(|store| Lossy::new(Arc::new(store))).await);
+    all_passed(&failover_outcomes(|store| Held::new(store)).await);
+    all_passed(&failover_outcomes(|store| Lossy::new(store)).await);
 }
 
 /// A faulty driver that does not forward `confirm`, and so treats every readable value as durable.

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use klamm_model::Slot;
 use klamm_store::{
-    Driver, DriverError, Listing, Name, PutError, Small, Value, Written,
-    internal::{Adapter, JournalSource, ReadOnlyDriver},
+    Driver, DriverError, JournalSource, Listing, Name, PutError, ReadOnlyDriver, Small, Value, Written,
     memory::MemoryStore,
     suite::{self, Harness},
 };
@@ -19,7 +18,7 @@ struct SplitDriver {
 
 impl SplitDriver {
     fn over(store: Arc<dyn Driver>) -> Self {
-        Self { reader: Adapter::wrap(ReadOnlyDriver(JournalSource::Shared(Arc::clone(&store)))), store }
+        Self { reader: Arc::new(ReadOnlyDriver(JournalSource::Shared(Arc::clone(&store)))), store }
     }
 }
 

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use futures_util::future::try_join;
-use klamm_backup_api::{
+use klamm_api::backup::{
     Catalog, Coordinators, ExportCatalog, Group, HoldCommits, LogBounds, PartitionKey, ReadGroups,
     ReadLogEnds, ReleaseCommits, Status, Topic,
 };
@@ -179,7 +179,7 @@ fn clamp_committed_offsets(
 
 #[cfg(test)]
 mod tests {
-    use klamm_backup_api::GroupOffset;
+    use klamm_api::backup::GroupOffset;
 
     use super::*;
 

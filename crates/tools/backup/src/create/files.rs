@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use klamm_backup_api::File;
+use klamm_api::backup::File;
 
 use super::BackupRun;
 use crate::{

@@ -1,6 +1,6 @@
 //! Finds the Iceberg tables that a restore could not build again from their topics. No I/O.
 
-use klamm_backup_api::Topic;
+use klamm_api::backup::Topic;
 
 use crate::manifest::Manifest;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::try_join;
-use klamm_backup_api::{Batches, LogBounds, PAYLOAD_BYTES_MAX, ReadBatches};
+use klamm_api::backup::{Batches, LogBounds, PAYLOAD_BYTES_MAX, ReadBatches};
 use klamm_records::{HEAD_BYTES, Limits, batches, validate};
 
 use super::{BackupRun, chain::gapless_part_chains};

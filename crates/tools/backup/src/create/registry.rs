@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use klamm_backup_api::{ExportRegistry, Probe};
+use klamm_api::backup::{ExportRegistry, Probe};
 
 use super::BackupRun;
 use crate::{

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use klamm_backup_api::{Group, LogBounds, PartitionKey, SharePartition, ShareTopic, Topic};
+use klamm_api::backup::{Group, LogBounds, PartitionKey, SharePartition, ShareTopic, Topic};
 
 /// Clamps the share groups' offsets to `ends`, and drops topics that were deleted or have no start offsets. Returns a note for each start
 /// offset that was lowered.
@@ -65,7 +65,7 @@ fn clamp_topic(
 
 #[cfg(test)]
 mod tests {
-    use klamm_backup_api::OffsetRange;
+    use klamm_api::backup::OffsetRange;
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use futures_util::future::try_join;
-use klamm_backup_api::{
+use klamm_api::backup::{
     AbortedTransaction, FinalPartitionState, ImportBatches, ImportProgress, LogBounds, PartitionKey,
 };
 use klamm_records::{EndTxnMarker, PatchedHead, batches};

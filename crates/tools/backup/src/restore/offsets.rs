@@ -1,6 +1,6 @@
 //! Selects the offsets that groups have in a restored topic. No I/O.
 
-use klamm_backup_api::{Group, GroupOffset, OffsetRange, SharePartition, ShareTopic, Topic};
+use klamm_api::backup::{Group, GroupOffset, OffsetRange, SharePartition, ShareTopic, Topic};
 
 /// Returns the groups with only their offsets in `topic`. Its partitions end at `ends`, and it gets the id `new_id`.
 pub(super) fn groups_of(groups: &[Group], topic: &Topic, ends: &[i64], new_id: &[u8]) -> Vec<Group> {

@@ -1,6 +1,6 @@
 //! Lets retention stand still between a backup and its restore, so that each restored record has the time left that it had. No I/O.
 
-use klamm_backup_api::Topic;
+use klamm_api::backup::Topic;
 
 /// `klamm_cluster::topic_config::RETENTION_PAUSE`
 const PAUSE_KEY: &str = "klamm.retention.pause";

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use klamm_backup_api::{Catalog, CreateClosedTopic, Group, OpenTopics, Topic};
+use klamm_api::backup::{Catalog, CreateClosedTopic, Group, OpenTopics, Topic};
 use klamm_client::{Options, TokenSource};
 use klamm_env::Env;
 use klamm_registry::Registry;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use klamm_backup_api::{LogBounds, OpenTransaction};
+use klamm_api::backup::{LogBounds, OpenTransaction};
 use klamm_records::{
     BatchError, DecompressCap, Limits, PatchedHead, batches, first_at_or_after, records_before, validate,
 };

@@ -306,23 +306,6 @@ fn roles_survive_a_backup_and_restore() {
 
 #[test]
 #[ignore = "needs clients: ./test main"]
-fn roles_and_groups_need_format_level_3() {
-    const REMEDY: &str = "klamm cluster upgrade";
-    let broker = Fixture::secured(&[GROUPS_CLAIM, "klamm.format.level.initial=2"]);
-    let refusal = broker.cli("role add red alice");
-    assert!(!refusal.status.success() && refusal.stderr.contains(REMEDY), "{refusal:?}");
-    let (status, body) = broker.http(&bob(&broker), "GET /api/v1/topics");
-    assert!(status == 401 && body.contains(REMEDY), "{status} {body}");
-    assert_eq!(broker.http(&broker.token("bob"), "GET /api/v1/topics").0, 200);
-
-    run(&broker, "cluster upgrade");
-    run(&broker, "role add auditors alice");
-    create_teams(&broker);
-    assert_teams_create_topics(&broker, "upgraded");
-}
-
-#[test]
-#[ignore = "needs clients: ./test main"]
 fn a_login_with_groups_gets_no_delegation_token() {
     let broker = Fixture::secured(&[GROUPS_CLAIM, "klamm.delegation.tokens=enabled"]);
     let request = CreateDelegationTokenRequest { max_lifetime_ms: -1, ..Default::default() };

@@ -6,8 +6,8 @@ use klamm_protocol::ErrorCode;
 use super::deletions::{TOPIC, commit_fully, crash, pending, stable_offset};
 
 /// Writes the offsets 1 and 2 in two transactions, restarts the broker, and commits them in the opposite order. Returns the final offset.
-fn offset_after_reversed_commits(arguments: &[&str]) -> (ErrorCode, i64) {
-    let mut server = Server::start(arguments);
+fn offset_after_reversed_commits() -> (ErrorCode, i64) {
+    let mut server = Server::start(&[]);
     let mut raw = Raw::connect(server.addr());
     raw.create(TOPIC, 1, &[]);
     raw.wait_for_coordinators();
@@ -20,10 +20,5 @@ fn offset_after_reversed_commits(arguments: &[&str]) -> (ErrorCode, i64) {
 
 #[test]
 fn the_offset_written_last_wins() {
-    assert_eq!(offset_after_reversed_commits(&[]), (ErrorCode::NONE, 2));
-}
-
-#[test]
-fn the_transaction_ended_last_wins_at_format_level_2() {
-    assert_eq!(offset_after_reversed_commits(&["-c", "klamm.format.level.initial=2"]), (ErrorCode::NONE, 1));
+    assert_eq!(offset_after_reversed_commits(), (ErrorCode::NONE, 2));
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use klamm_cluster::{ClusterFormat, Effect, SecurityChange};
 use klamm_group::{Delivered, DeliveryRequest, GroupFormat, RetryBackoff};
 use klamm_machine::{Codec, Corrupt, Format, PayloadReader, PayloadWriter, TrueIfOne, codec};
-use klamm_model::{FormatLevel, Offset};
+use klamm_model::Offset;
 use klamm_partition::{Move, MoveState, PartitionFormat};
 use klamm_protocol::ErrorCode;
 use klamm_registry::RegistryFormat;
@@ -89,11 +89,8 @@ codec! {
     }
     struct EndTransactionRequest { shard, ending as PartitionFormat, partitions, groups }
 
-    #[level(FormatLevel::FOLLOWER_FETCH)]
     struct StartReadReplicaRequest { 0 }
-    #[level(FormatLevel::FOLLOWER_FETCH)]
     struct ReplicaPollRequest { shard, follower, next, is_serving }
-    #[level(FormatLevel::FOLLOWER_FETCH)]
     struct DurableSlot { 0 }
 
     enum RegistryDecision {
@@ -101,12 +98,10 @@ codec! {
         1 => Refused(message),
     } else Corrupt::Unknown("an unknown kind of response to a command of the registry");
 
-    #[level(FormatLevel::ZONES)]
     struct StagedReference { lane, number, completed, location, checksum }
     struct StagedLocation { range, name }
     struct Range<u64> { start, end }
 
-    #[level(FormatLevel::TEAM_CAPS)]
     enum NameSelector {
         0 => Topic(name),
         1 => TopicPrefix(name),

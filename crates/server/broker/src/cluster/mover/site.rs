@@ -4,7 +4,7 @@ use std::{ops::RangeInclusive, time::Duration};
 
 use bytes::Bytes;
 use klamm_cluster::Cluster;
-use klamm_model::{BrokerId, FormatLevel, Offset, PartitionId, ShardId, record_format_level_use};
+use klamm_model::{BrokerId, Offset, PartitionId, ShardId};
 use klamm_partition::{Command, Move, MoveState, MoveStep, Reply};
 use klamm_peer::{PeerError, Refusal, Repeated};
 use klamm_records::{Limits, ValidBatch, batches, validate};
@@ -76,19 +76,12 @@ impl MoveShard {
         peers.call(TakeMoveSteps, &image, *owner, &request, CALL_TIMEOUT).await.map_err(call_error)
     }
 
-    /// Returns the shard's owner if it is another broker, and the format level allows the calls that copy batches without passing through
-    /// the controller.
-    fn direct_copy_peer(&self, image: &Cluster) -> Option<&(PeerClient, BrokerId)> {
-        self.remote.as_ref().filter(|_| image.format_level() >= FormatLevel::SCALE_OUT)
-    }
-
     /// Returns the range from the first offset to copy to the partition's high watermark.
     pub(super) async fn offset_range(&self, id: PartitionId) -> Result<RangeInclusive<Offset>, MoveError> {
         let image = self.local_shards.image.load();
-        let Some((peers, owner)) = self.direct_copy_peer(&image) else {
+        let Some((peers, owner)) = &self.remote else {
             return Ok(self.read(id, None, 1).await?.offset_range());
         };
-        record_format_level_use(FormatLevel::SCALE_OUT);
         let response = peers.call(GetOffsetRange, &image, *owner, &(self.shard, id), CALL_TIMEOUT).await;
         response.map(|(first, end)| first..=end).map_err(call_error)
     }
@@ -120,10 +113,9 @@ impl MoveShard {
         cursor: MoveCopyCursor,
     ) -> Result<Option<(Offset, usize)>, MoveError> {
         let image = self.local_shards.image.load();
-        let Some((peers, owner)) = self.direct_copy_peer(&image).filter(|_| source.remote.is_some()) else {
+        let Some((peers, owner)) = self.remote.as_ref().filter(|_| source.remote.is_some()) else {
             return self.import(source, cursor).await.map(Some);
         };
-        record_format_level_use(FormatLevel::SCALE_OUT);
         let request = (self.shard, source.shard, cursor);
         peers.call(PullBatches, &image, *owner, &request, 2 * CALL_TIMEOUT).await.map_err(call_error)
     }

@@ -12,7 +12,7 @@ use std::{
 };
 
 use axum::http::StatusCode;
-use klamm_client::{Client, Error, ErrorCode, Fetcher, Filter, Isolation, Record, TopicPartition};
+use klamm_client::{Client, Error, Fetcher, Filter, Isolation, Record, TopicPartition};
 use klamm_copy::TimeWindow;
 
 use super::{
@@ -170,7 +170,7 @@ impl Scan<'_> {
         }
         let mut positions: BTreeMap<_, _> =
             windows.iter().map(|(of, window)| (of.clone(), window.range.start)).collect();
-        let mut widened = self.filter.as_ref().and_then(Filter::with_decoded_like);
+        let widened = self.filter.as_ref().and_then(Filter::with_decoded_like);
         let mut fetcher = self.fetcher(positions.clone(), widened.as_ref().or(self.filter.as_ref()));
         let mut round = FetchRoundOutcome::default();
         while !windows.is_empty() && held < BUFFERED_BYTES_MAX && self.now() < deadline {
@@ -180,12 +180,6 @@ impl Scan<'_> {
                 // Retention has advanced a partition's log start offset. The next step starts there.
                 Ok(Err(Error::OutOfRange { .. })) => {
                     return Ok(FetchRoundOutcome { has_progressed: true, ..round });
-                }
-                // A broker of 0.1.2 can't search decoded text, but serves this route's released meaning: the filter as it was written.
-                Ok(Err(error)) if error.code() == Some(ErrorCode::INVALID_REQUEST) && widened.is_some() => {
-                    positions.retain(|of, _| windows.contains_key(of));
-                    (widened, fetcher) = (None, self.fetcher(positions.clone(), self.filter.as_ref()));
-                    continue;
                 }
                 Ok(polled) => polled?,
             };

@@ -111,7 +111,7 @@ impl<'a> GroupSummaries<'a> {
             |group: &&ListedGroup| self.groups.get(&group.id).is_some_and(|one| one.members.is_none());
         let uncounted = groups.iter().filter(uncounted).collect();
         let request =
-            |client: Client, group: ListedGroup| async move { client.group_details(&group.id).await };
+            |client: Client, group: ListedGroup| async move { client.describe_group(&group.id).await };
         for (name, details) in request_per_group(self.client, uncounted, request).await? {
             self.groups.entry(name).or_default().members = details.map(|details| details.members.len());
         }

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use futures_util::future::join_all;
 use klamm_client::{ConfigChange, ConfigEntry, Error};
 use klamm_cluster::{ConfigOwner, topic_config::Configs};
-use klamm_model::FormatLevel;
 use serde_json::json;
 
 use super::marks::mark_changes;
@@ -133,10 +132,8 @@ impl SyncRound<'_> {
         if self.is_dry_run() {
             return;
         }
-        let stores_marks = self.host.image().format_level() >= FormatLevel::MIRRORED_OFFSET_MARKS;
         let marks = mark_changes(&stored_marks, &needed_marks, &unread);
-        if stores_marks
-            && !marks.is_empty()
+        if !marks.is_empty()
             && let Err(error) = self.host.change(self.name, marks).await
         {
             outcome.errors.push(format!("the configurations of groups are not copied: {error}"));

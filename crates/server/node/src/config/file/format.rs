@@ -72,8 +72,7 @@ fn file_too_large_error(path: &Path) -> ConfigError {
 }
 
 impl ConfigError {
-    /// Creates the error for a failed read of a configuration file. Not a stable interface.
-    #[doc(hidden)]
+    /// Creates the error for a failed read of a configuration file.
     pub fn from_io(path: &Path, error: &io::Error) -> Self {
         match error.kind() {
             // The general size limit for input files is higher than that for configuration files, so report the lower one.

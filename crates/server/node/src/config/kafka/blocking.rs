@@ -58,7 +58,7 @@ pub(super) fn accepted_values_if_blocking(key: &str, value: &str) -> Option<&'st
         }
         "group.coordinator.rebalance.protocols" => (
             !lists("classic") || !lists("consumer"),
-            "a list with classic and consumer; the feature group.version turns the latter off: docs/operate/upgrading.md",
+            "a list with classic and consumer; the feature group.version turns the latter off: docs/use/groups.md",
         ),
         "errors.deadletterqueue.auto.create.topics.enable" => {
             (is("true"), "false; create the dead-letter topics first: docs/use/share-groups.md")

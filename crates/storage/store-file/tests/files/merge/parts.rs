@@ -1,13 +1,11 @@
 //! Tests merges that store each topic in a part of its own.
 
-use klamm_model::FormatLevel;
-use klamm_store::internal::{Lifetime, Lifetimes};
+use klamm_store::{Lifetime, Lifetimes, MergeKind};
 
 use super::*;
 
 fn separate_topics(opened: &OpenedStore) {
     let lifetimes = Lifetimes::new(0);
-    lifetimes.set_format_level(FormatLevel::NEWEST);
     lifetimes.set_lookup(|_| Some(Lifetime::new(None, None, false)));
     opened.files.set_lifetimes(Arc::new(lifetimes));
 }
@@ -16,7 +14,7 @@ fn separate_topics(opened: &OpenedStore) {
 async fn merge_all(opened: &OpenedStore, second_from: i64) -> Result<(), SegmentError> {
     let mut merge = merge(&Segments::list(&*opened.files).await?);
     merge.keep.insert(partition(2), std::iter::once(second_from..i64::MAX).collect());
-    opened.files.merge(&merge).await?;
+    opened.files.merge(&merge, MergeKind::Copy).await?;
     for id in opened.files.replaced() {
         Segments::delete(&*opened.files, id).await?;
     }

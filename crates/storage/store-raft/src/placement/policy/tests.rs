@@ -19,11 +19,11 @@ struct World {
 
 impl World {
     /// Creates a cluster with a disk for each letter of `racks`. Its shards grow to their `sizes` after they are placed.
-    fn new(racks: &str, sizes: impl IntoIterator<Item = u64>, is_upgraded: bool) -> Self {
+    fn new(racks: &str, sizes: impl IntoIterator<Item = u64>, is_placed_by_hashes: bool) -> Self {
         let (mut world, sizes) = (Self::default(), BTreeMap::from_iter((1..).zip(sizes)));
         racks.chars().for_each(|rack| world.join(rack));
         world.sizes = sizes.keys().map(|id| (*id, 0)).collect();
-        if is_upgraded {
+        if is_placed_by_hashes {
             world.placed = sizes.keys().map(|id| (*id, place_by_hash(&world.nodes, *id))).collect();
         } else {
             world.revise(&Occasion::Change);
@@ -97,13 +97,12 @@ fn the_fullest_disk_stays_within_15_percent_for_3_to_30_brokers() {
 }
 
 #[test]
-fn an_upgraded_cluster_repairs_but_does_not_balance_until_it_is_told_to() {
+fn replicas_that_were_placed_by_hashes_are_balanced_and_repaired() {
     let mut world = World::new("aaaaaaa", [50 * GB; 7], true);
     assert!(world.fullest_to_mean() > 1.3);
-    assert_eq!([world.routine(HOUR, None), world.routine(HOUR, None)], [0, 0]);
     let surplus: usize =
         world.nodes.keys().map(|id| world.contents(*id).replicas.len().saturating_sub(3)).sum();
-    assert_eq!((world.revise(&Occasion::Balance), world.fullest_to_mean()), (surplus, 1.0));
+    assert_eq!((world.routine(HOUR, None), world.fullest_to_mean()), (surplus, 1.0));
     world.down.insert(1);
     assert_eq!(world.routine(HOUR, None), 3);
 }

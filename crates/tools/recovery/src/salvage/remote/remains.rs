@@ -8,9 +8,7 @@ use std::{
 use klamm_machine::SnapshotPair;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_shard::{Checkpoint, chunk_pairs, chunk_position, is_chunk_intact};
-use klamm_store::{
-    Driver as _, Entry, EntryKind, Head, Key, Listing, Name, Snapshots, Value, flatten, internal::Adapter,
-};
+use klamm_store::{Driver as _, Entry, EntryKind, Head, Key, Listing, Name, Snapshots, Value, flatten};
 use klamm_store_blobs::{RemoteShard, is_manifest_pair};
 
 use crate::RecoveryError;
@@ -32,7 +30,7 @@ pub(super) struct Remains {
 }
 
 /// Reads a value that was listed. No broker runs, so a store that does not return it is failing.
-async fn get_listed(shard: &Adapter<RemoteShard>, name: Name) -> Result<Value, RecoveryError> {
+async fn get_listed(shard: &RemoteShard, name: Name) -> Result<Value, RecoveryError> {
     let value = shard.get(name).await.map_err(RecoveryError::remote)?;
     value.ok_or_else(|| {
         RecoveryError::remote(format_args!("the store lists {name:?}, but does not return it"))
@@ -41,7 +39,7 @@ async fn get_listed(shard: &Adapter<RemoteShard>, name: Name) -> Result<Value, R
 
 /// Reads an entry. Returns None if it is damaged.
 pub(super) async fn read_entry(
-    shard: &Adapter<RemoteShard>,
+    shard: &RemoteShard,
     id: ShardId,
     key: Key,
 ) -> Result<Option<Entry>, RecoveryError> {
@@ -54,7 +52,7 @@ pub(super) async fn read_entry(
 impl Remains {
     /// Reads the remains below the slot `end`.
     pub(super) async fn read(
-        shard: &Adapter<RemoteShard>,
+        shard: &RemoteShard,
         id: ShardId,
         snapshots: &dyn Snapshots,
         end: Slot,

@@ -8,7 +8,6 @@ use klamm_partition::Partitions;
 use klamm_shard::{Evidence, LiveOffsets, inspect};
 use klamm_store::{
     BatchAt, CompressedSegment, Entry, EntryHash, Fault, Key, Place, SegmentId, Segments as _, flatten,
-    internal::Adapter,
 };
 use klamm_store_blobs::RemoteShard;
 
@@ -108,7 +107,7 @@ impl<M: LenientReplay> ShardSurvey<M> {
 
     async fn replay(
         &mut self,
-        remote: &Adapter<RemoteShard>,
+        remote: &RemoteShard,
         commits: &mut CommittedTransactions,
     ) -> Result<(), RecoveryError> {
         let (id, end) = (self.id, self.plan.tail.as_ref().map(|tail| tail.next.slot));
@@ -138,7 +137,7 @@ impl<M: LenientReplay> ShardSurvey<M> {
                 .iter()
                 .map(|name| format!("{name}: its index is lost, so its partitions are unknown")),
         );
-        for segment in remote.list_compressed().await.map_err(RecoveryError::remote)? {
+        for segment in remote.list_except(&[]).await.map_err(RecoveryError::remote)? {
             self.replay_entries(remote, &remains.entries, segment.slots.start, commits).await?;
             let is_in_snapshot = remains.is_exact && segment.slots.end <= remains.start;
             self.visit_segment(remote, segment, is_in_snapshot).await?;
@@ -159,7 +158,7 @@ impl<M: LenientReplay> ShardSurvey<M> {
 
     async fn visit_segment(
         &mut self,
-        remote: &Adapter<RemoteShard>,
+        remote: &RemoteShard,
         segment: CompressedSegment,
         is_in_snapshot: bool,
     ) -> Result<(), RecoveryError> {
@@ -203,7 +202,7 @@ impl<M: LenientReplay> ShardSurvey<M> {
 
     async fn replay_batches(
         &mut self,
-        remote: &Adapter<RemoteShard>,
+        remote: &RemoteShard,
         partition: PartitionId,
         batches: &[BatchAt],
     ) -> Result<(), RecoveryError> {
@@ -228,7 +227,7 @@ impl<M: LenientReplay> ShardSurvey<M> {
     /// Replays the entries from the next slot up to `end`, and plans segments for their batches.
     async fn replay_entries(
         &mut self,
-        remote: &Adapter<RemoteShard>,
+        remote: &RemoteShard,
         entries: &BTreeMap<Slot, Key>,
         end: Slot,
         commits: &mut CommittedTransactions,

@@ -114,7 +114,7 @@ fn each_private_api_is_classified() {
 #[test]
 #[ignore = "needs clients: ./test main"]
 fn a_replay_of_an_error_table_has_an_event() {
-    let served = variants(include_str!("../../../../../../crates/clients/iceberg-api/src/messages.rs"));
+    let served = variants(include_str!("../../../../../../crates/clients/api/src/iceberg/messages.rs"));
     let broker = start_with_password();
     broker.cli("topic create lake -c klamm.iceberg.mode=append").expect_success("creating a topic");
     let mut trail = Trail::new(&broker, ICEBERG, &served, DIRECT);
@@ -126,7 +126,7 @@ fn a_replay_of_an_error_table_has_an_event() {
 #[ignore = "needs clients: ./test main"]
 fn each_change_of_a_backup_or_restore_has_an_event() {
     let served: Vec<String> =
-        block(include_str!("../../../../../../crates/clients/backup-api/src/lib.rs"), "\ncalls! {")
+        block(include_str!("../../../../../../crates/clients/api/src/backup.rs"), "\ncalls! {")
             .filter_map(|line| line.split_whitespace().nth(1))
             .map(str::to_owned)
             .collect();
@@ -149,7 +149,7 @@ fn each_change_of_a_backup_or_restore_has_an_event() {
 #[test]
 #[ignore = "needs clients: ./test main"]
 fn each_change_of_a_role_has_an_event() {
-    let served = variants(include_str!("../../../../../../crates/clients/access-api/src/lib.rs"));
+    let served = variants(include_str!("../../../../../../crates/clients/api/src/access.rs"));
     let broker = start_with_password();
     let mut trail = Trail::new(&broker, ACCESS, &served, DIRECT);
     run(&mut trail, &["role", "add", "readers", "User:alice", "Group:finance"], &["AddMembers"]);
@@ -164,7 +164,7 @@ fn each_change_of_a_role_has_an_event() {
 #[test]
 #[ignore = "needs clients: ./test main"]
 fn each_change_of_a_mirror_has_an_event() {
-    let served = variants(include_str!("../../../../../../crates/clients/mirror-api/src/request.rs"));
+    let served = variants(include_str!("../../../../../../crates/clients/api/src/mirror/request.rs"));
     let (broker, source) = (start_with_password(), Server::start(&[]));
     run_klamm(&["topic", "create", "payments", "-b", source.addr()], &[]).expect_success("creating a topic");
     let mut trail = Trail::new(&broker, MIRRORS, &served, DIRECT);

@@ -68,22 +68,15 @@ fn keys_of_streams_groups_apply_unless_klamm_lacks_the_behavior() {
 }
 
 #[test]
-fn invalid_settings_of_streams_groups_start_a_broker_as_in_release_0_1_2() {
-    for text in [
-        "group.streams.session.timeout.ms=10000\ngroup.streams.max.size=5",
-        "group.streams.max.size=many",
-        "group.coordinator.rebalance.protocols=consumer",
-        "group.coordinator.rebalance.protocols=classic,consumer,unknown",
+fn invalid_settings_of_streams_groups_are_refused() {
+    for variables in [
+        "KAFKA_GROUP_STREAMS_SESSION_TIMEOUT_MS=10000",
+        "KAFKA_GROUP_STREAMS_MAX_SIZE=many",
+        "KAFKA_GROUP_COORDINATOR_REBALANCE_PROTOCOLS=consumer",
+        "KAFKA_GROUP_COORDINATOR_REBALANCE_PROTOCOLS=classic,consumer,unknown",
     ] {
-        assert!(translate(text).iter().all(|one| matches!(one.fate, Fate::Ignored(_))), "{text}");
+        assert!(load(variables).is_err(), "{variables}");
     }
-    let timeout_ms = |more| {
-        let config = load(&format!("KAFKA_GROUP_STREAMS_SESSION_TIMEOUT_MS=10000 {more}=6000"));
-        config.unwrap().group_streams_session_timeout_ms
-    };
-    assert_eq!(timeout_ms("KAFKA_GROUP_STREAMS_MAX_SIZE"), 45_000);
-    assert_eq!(timeout_ms("KAFKA_GROUP_STREAMS_MIN_SESSION_TIMEOUT_MS"), 10_000);
-    assert_eq!(timeout_ms("KLAMM_GROUP_STREAMS_MIN_SESSION_TIMEOUT_MS"), 10_000);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use prost::Message;
 
-use crate::contents::{AbortedTransaction, Group, LogBounds, PartitionKey};
+use super::contents::{AbortedTransaction, Group, LogBounds, PartitionKey};
 
 /// Requests a broker's `Status`.
 #[derive(Clone, PartialEq, Message)]

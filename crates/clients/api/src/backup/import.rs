@@ -3,7 +3,7 @@
 
 use prost::Message;
 
-use crate::contents::{AbortedTransaction, Catalog, Group, PartitionKey, Topic};
+use super::contents::{AbortedTransaction, Catalog, Group, PartitionKey, Topic};
 
 /// Warnings about where the restore deviates from the backup.
 #[derive(Clone, PartialEq, Message)]

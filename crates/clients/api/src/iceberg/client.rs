@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use klamm_client::{Client, JsonRequest};
 use tokio::time::timeout;
 
-use crate::{API, CLIENT_ID, Catalog, ExportState, Failure, LoadedTable, Namespace, Request, TableStatus};
+use super::{API, CLIENT_ID, Catalog, ExportState, Failure, LoadedTable, Namespace, Request, TableStatus};
 
 /// The longest wait for a broker's status, including the connection. The broker measures the lag for up to two seconds.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(4);

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::{Namespace, TableStatus};
+use super::TableStatus;
 
 /// The text that makes one reader query a table.
 #[derive(Debug, Clone, Serialize, ToSchema)]
@@ -29,12 +29,7 @@ pub struct TableDetails {
 impl TableDetails {
     /// Adds the snippets for this catalog to a status.
     pub fn new(status: TableStatus, catalog_url: String) -> Self {
-        // An earlier release reports no names.
-        let (namespace, table) = match status.table.is_empty() {
-            true => (Namespace::Topics.name(), &status.topic),
-            false => (&*status.namespace, &status.table),
-        };
-        Self { snippets: snippets(&catalog_url, namespace, table), status, catalog_url }
+        Self { snippets: snippets(&catalog_url, &status.namespace, &status.table), status, catalog_url }
     }
 }
 

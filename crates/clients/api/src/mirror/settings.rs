@@ -109,7 +109,6 @@ pub struct Tls {
 }
 
 /// The SASL credentials for the source.
-// Unset fields of format level 3 are not serialized, because earlier releases reject unknown fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = MirrorSasl)]

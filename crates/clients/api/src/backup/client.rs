@@ -7,7 +7,7 @@ use bytes::Bytes;
 use klamm_client::Client;
 use prost::Message as _;
 
-use crate::{API_KEY, API_VERSION, Call, Envelope, Failure, REPLY_TAG};
+use super::{API_KEY, API_VERSION, Call, Envelope, Failure, REPLY_TAG};
 
 /// The error of a call to the backup API.
 #[derive(Debug)]

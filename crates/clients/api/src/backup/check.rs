@@ -12,7 +12,7 @@ use prost::Message;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::{CLIENT_ID, CallError, Failure, call_broker};
+use super::{CLIENT_ID, CallError, Failure, call_broker};
 
 /// A page ends after this much time spent on checking, or after `PAGE_FINDINGS_MAX` findings.
 const PAGE_TIME_MAX: Duration = Duration::from_secs(2);

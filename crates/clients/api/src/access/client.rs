@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use klamm_client::{Client, JsonRequest};
 use serde::de::DeserializeOwned;
 
-use crate::{
+use super::{
     API, CLIENT_ID, CONNECTION_ROWS_MAX, Caps, Check, ConnectionQuery, Connections, Decision, Failure,
     Identity, Members, Request, Revoked, Role, Team,
 };
@@ -24,7 +24,7 @@ pub enum Error {
     #[error(transparent)]
     Client(#[from] klamm_client::Error),
     /// The controller is not Klamm, or is an earlier release.
-    #[error("roles and access checks need Klamm 0.1.3 or later on all brokers")]
+    #[error("roles and access checks need a Klamm cluster")]
     NotServed,
 }
 

@@ -1,12 +1,9 @@
 //! Divides the topics of a segment into groups that are stored in separate parts, so that rewriting or deleting one topic's records copies
 //! no others (`docs/adr/0092`). This module does no I/O.
 
-use std::{
-    collections::BTreeMap,
-    sync::atomic::{AtomicBool, Ordering},
-};
+use std::collections::BTreeMap;
 
-use klamm_model::{FormatLevel, TopicId};
+use klamm_model::TopicId;
 use parking_lot::RwLock;
 
 use crate::{Extent, Merge};
@@ -43,12 +40,10 @@ impl Lifetime {
 
 type LifetimeLookup = Box<dyn Fn(TopicId) -> Option<Lifetime> + Send + Sync>;
 
-/// The lifetimes of a broker's topics. Its stores open before its metadata, so they separate nothing until they know the lifetimes, and
-/// the format level allows it.
+/// The lifetimes of a broker's topics. Its stores open before its metadata, so they separate nothing until they know the lifetimes.
 #[derive(Default)]
 pub struct Lifetimes {
     part_bytes_min: u64,
-    is_allowed: AtomicBool,
     lookup: RwLock<Option<LifetimeLookup>>,
 }
 
@@ -125,23 +120,14 @@ impl Lifetimes {
         Self { part_bytes_min: file_bytes / SMALL_PARTS_PER_FILE, ..Self::default() }
     }
 
-    pub fn set_format_level(&self, level: FormatLevel) {
-        self.is_allowed.store(level >= FormatLevel::LIFETIME_PARTS, Ordering::Relaxed);
-    }
-
     /// `lookup` returns None for a topic that does not exist.
     pub fn set_lookup(&self, lookup: impl Fn(TopicId) -> Option<Lifetime> + Send + Sync + 'static) {
         *self.lookup.write() = Some(Box::new(lookup));
     }
 
-    /// Returns true if segments may be separated. Their parts then need not be in the order of their slots.
-    pub fn is_allowed(&self) -> bool {
-        self.is_allowed.load(Ordering::Relaxed)
-    }
-
     /// Returns the size below which a merge copies even an unchanged part, to join it with others. The merge's inputs have `parts` parts.
     pub fn joined_bytes_max(&self, merge: &Merge, parts: usize) -> u64 {
-        let joins = self.is_allowed() && (merge.inputs.len() > 1 || parts > SMALL_PARTS_MAX);
+        let joins = merge.inputs.len() > 1 || parts > SMALL_PARTS_MAX;
         if joins { self.part_bytes_min } else { 0 }
     }
 
@@ -183,8 +169,7 @@ impl Lifetimes {
     ) -> PartGroups {
         let total: u64 = shares.values().map(|share| share.bytes).sum();
         let lookup = self.lookup.read();
-        let Some(lookup) = lookup.as_ref().filter(|_| self.is_allowed() && total >= self.part_bytes_min)
-        else {
+        let Some(lookup) = lookup.as_ref().filter(|_| total >= self.part_bytes_min) else {
             return PartGroups::default();
         };
         let (mut groups, mut bytes) = (BTreeMap::new(), BTreeMap::<PartGroup, u64>::new());
@@ -221,9 +206,8 @@ mod tests {
     const DAY_MS: i64 = 86_400_000;
 
     /// Topics below 100 are compacted, and topics from 200 on have a short retention. Parts below 100 bytes are small.
-    fn lifetimes(level: FormatLevel) -> Lifetimes {
+    fn lifetimes() -> Lifetimes {
         let lifetimes = Lifetimes::new(6400);
-        lifetimes.set_format_level(level);
         lifetimes.set_lookup(|topic| {
             Some(match topic.0[0] {
                 ..100 => Lifetime::new(Some(i64::MAX), None, false),
@@ -269,17 +253,15 @@ mod tests {
         };
         let (inputs, keep) = (vec![SegmentId::sealed(Slot(0))], extents(topics).iter().map(kept).collect());
         let merge = Merge { inputs, keep, rewrite: BTreeMap::new(), check: |_, _| true };
-        parts(&lifetimes(FormatLevel::NEWEST).groups_for_merge(&merge, extents(topics).into_iter()), topics)
+        parts(&lifetimes().groups_for_merge(&merge, extents(topics).into_iter()), topics)
     }
 
     #[test]
     fn a_seal_separates_only_lifetimes() {
-        let sealed =
-            |level, topics: &[(u8, u64)]| parts(&lifetimes(level).groups_for_seal(&extents(topics)), topics);
+        let sealed = |topics: &[(u8, u64)]| parts(&lifetimes().groups_for_seal(&extents(topics)), topics);
         let mixed = [(1, 5), (2, 5), (100, 3000), (101, 3000), (200, 5)];
-        assert_eq!(sealed(FormatLevel::NEWEST, &mixed), [vec![1, 2], vec![100, 101], vec![200]]);
-        assert_eq!(sealed(FormatLevel(3), &mixed).len(), 1);
-        assert_eq!(sealed(FormatLevel::NEWEST, &[(1, 5), (100, 90)]).len(), 1, "the segment is small");
+        assert_eq!(sealed(&mixed), [vec![1, 2], vec![100, 101], vec![200]]);
+        assert_eq!(sealed(&[(1, 5), (100, 90)]).len(), 1, "the segment is small");
     }
 
     #[test]

@@ -2,10 +2,10 @@
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_model::{ShardId, Slot};
 
-use super::journal::{JournalAppend, JournalRead, JournalTrim};
 use crate::{
     Backend, Driver, DriverError, Key, Listing, Name, PutError, Small, SpacePressure, Value, WriteGate,
     Written,
@@ -15,7 +15,9 @@ const READ_ONLY_MESSAGE: &str = "a read replica does not change the journal";
 
 /// The backend from which a journal is read.
 pub enum JournalSource {
+    /// A store that all brokers reach.
     Shared(Arc<dyn Driver>),
+    /// The local replica of a shard.
     Raft(Arc<dyn Backend>, ShardId),
 }
 
@@ -32,7 +34,9 @@ impl ReadOnlyDriver {
     }
 }
 
-impl JournalRead for ReadOnlyDriver {
+#[deny(clippy::missing_trait_methods)]
+#[async_trait]
+impl Driver for ReadOnlyDriver {
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
         let driver = self.inner();
         // An entry that the local replica has applied is committed. Unlike `get`, this needs no request to the Raft leader.
@@ -63,9 +67,7 @@ impl JournalRead for ReadOnlyDriver {
     async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
         self.inner().confirm(name, prefix).await
     }
-}
 
-impl JournalAppend for ReadOnlyDriver {
     async fn put(&self, _: Name, _: Value, _: Written) -> Result<(), PutError> {
         Err(PutError::Refused(READ_ONLY_MESSAGE.to_owned()))
     }
@@ -83,9 +85,7 @@ impl JournalAppend for ReadOnlyDriver {
     fn pressure(&self) -> Option<SpacePressure> {
         None
     }
-}
 
-impl JournalTrim for ReadOnlyDriver {
     async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
         self.list(listing).await
     }

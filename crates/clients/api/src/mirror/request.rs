@@ -2,12 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::Settings;
+use super::Settings;
 
 /// The API key and its only version.
 pub const API: (i16, i16) = klamm_client::PrivateApiKey::Mirror.with_version();
 
-/// A request of the mirror API. The methods of [`MirrorClient`](crate::MirrorClient) document the variants.
+/// A request of the mirror API. The methods of [`MirrorClient`](super::MirrorClient) document the variants.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[expect(missing_docs, reason = "the client's methods have them")]

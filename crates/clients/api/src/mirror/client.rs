@@ -5,7 +5,7 @@ use std::time::Duration;
 use klamm_client::{Client, JsonRequest};
 use serde::de::DeserializeOwned;
 
-use crate::{API, Failure, FailureKind, MirrorStatus, Plan, Promotion, Request, Settings, Verification};
+use super::{API, Failure, FailureKind, MirrorStatus, Plan, Promotion, Request, Settings, Verification};
 
 /// The client id that callers must use: ApiVersions advertises this API only to such clients.
 pub const CLIENT_ID: &str = klamm_client::PrivateApiKey::Mirror.client_name();
