@@ -116,8 +116,7 @@ pub enum Request {
         /// The deleted topic's id.
         id: TopicId,
     },
-    /// Deletes the pending offsets that open transactions have for a deleted topic. It needs
-    /// [`FormatLevel::FORGET_PENDING_OFFSETS`](klamm_model::FormatLevel::FORGET_PENDING_OFFSETS).
+    /// Deletes the pending offsets that open transactions have for a deleted topic.
     DeletePendingOffsets {
         /// The topic's name.
         topic: TopicName,

@@ -99,13 +99,13 @@ pub trait View<M: Machine>: Send + 'static {
         let _ = segment;
         unreachable!("{merge:?} was not planned here");
     }
-    /// Like [`View::plan_merge`], for [`klamm_store::Segments::combine`]. The caller reports the outcome with [`View::combined`] or
+    /// Like [`View::plan_merge`], for [`klamm_store::MergeKind::Combine`]. The caller reports the outcome with [`View::combined`] or
     /// [`View::merge_failed`].
     fn plan_combination(&mut self, below: Slot, file_bytes: u64) -> Option<Merge> {
         let _ = (below, file_bytes);
         None
     }
-    /// Like [`View::plan_merge`], for [`klamm_store::Segments::reorder`]. Returns None if the segment is gone or damaged.
+    /// Like [`View::plan_merge`], for [`klamm_store::MergeKind::Reorder`]. Returns None if the segment is gone or damaged.
     fn plan_reordering(&mut self, segment: SegmentId) -> Option<Merge> {
         let _ = segment;
         None
