@@ -50,6 +50,7 @@ pub use self::{
     functions::TO_TEXT,
     interval::{format_clock, format_interval},
     joins::{TableColumns, resolve_joins},
+    types::assign,
 };
 pub(crate) use self::{
     syntax::{rewrite_expression, rewrite_syntax},

@@ -45,3 +45,13 @@ SELECT id, id * 0.1 NOT IN ('3.25'::real, 0.3), id * 0.1 IN ('0.5'::real, 0.3) F
 SELECT count(DISTINCT trunc(f - 1)), count(nullif(ceil(f - 1), 0)), count(nullif(f - 1, 1 - f)), count(DISTINCT r) FROM q
 SELECT flag, count(DISTINCT trunc(f - 1)), count(*), cardinality(array_agg(DISTINCT trunc(f - 1))) FROM q GROUP BY flag
 SELECT sum(k) / 3, sum(b) / 3 FROM (VALUES (5, 5), (0, 0), (NULL, NULL::bigint)) v(k, b)
+
+-- An update rounds its new values as an insert does.
+CREATE TABLE assigned (id INT PRIMARY KEY, n INT, d NUMERIC(30,20), f DOUBLE PRECISION)
+INSERT INTO assigned VALUES (1, 0, 0, 0.1), (2, 0, 0, 2.5)
+UPDATE assigned SET n = extract(second FROM TIME '08:15:30.5'), d = f * 3
+SELECT * FROM assigned
+UPDATE assigned SET n = f
+SELECT * FROM assigned
+INSERT INTO assigned (id, f) VALUES (1, 0.7) ON CONFLICT (id) DO UPDATE SET n = extract(second FROM TIME '08:15:02.5'), d = excluded.f
+SELECT * FROM assigned

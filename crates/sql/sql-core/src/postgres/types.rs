@@ -67,6 +67,17 @@ pub(crate) fn apply(plan: LogicalPlan) -> Result<LogicalPlan> {
     Ok(applied?.data)
 }
 
+/// Casts a value of a finished plan to the type of the column that it is assigned to. `input` is the plan whose columns it reads.
+pub fn assign(value: Expr, to: &DataType, input: &LogicalPlan) -> Result<Expr> {
+    let schema = input.schema();
+    if value.get_type(schema)? == *to {
+        return Ok(value);
+    }
+    let (mut assigned, classes) = (value.cast_to(to, schema)?, Classes::of_inputs(&[input]));
+    Rewriter { schema, class: &|expr| classes.of(expr), has_parameters: false }.rewrite_cast(&mut assigned);
+    Ok(assigned)
+}
+
 fn unify_columns(mut union: Union) -> Result<Transformed<LogicalPlan>> {
     let values = |input: &Arc<LogicalPlan>| match &**input {
         LogicalPlan::Projection(projection) => (projection.expr.clone(), Arc::clone(&projection.input)),

@@ -11,7 +11,7 @@ use datafusion::{
     common::{plan_datafusion_err, plan_err},
     datasource::{MemTable, provider_as_source},
     error::Result,
-    logical_expr::{self, DmlStatement, ExprSchemable as _, LogicalPlan, Projection, WriteOp},
+    logical_expr::{self, DmlStatement, LogicalPlan, Projection, WriteOp},
     sql::{
         parser::Statement as Parsed,
         sqlparser::{
@@ -26,7 +26,7 @@ use datafusion::{
         },
     },
 };
-use klamm_sql_core::{normalized_name, quoted, windows::WindowAssigner};
+use klamm_sql_core::{normalized_name, postgres::assign, quoted, windows::WindowAssigner};
 
 use super::{
     BufferedPlan, ChangedRows, RepeatedKeys, TableWrite,
@@ -483,7 +483,7 @@ fn cast_to_columns(rows: LogicalPlan, fields: &[Arc<Field>]) -> Result<LogicalPl
         if let logical_expr::Expr::Placeholder(parameter) = &mut plain {
             parameter.field.get_or_insert_with(|| Arc::new(Field::new("", field.data_type().clone(), true)));
         }
-        *value = plain.cast_to(field.data_type(), input.schema())?.alias(field.name());
+        *value = assign(plain, field.data_type(), &input)?.alias(field.name());
     }
     Projection::try_new(values, input).map(LogicalPlan::Projection)
 }
