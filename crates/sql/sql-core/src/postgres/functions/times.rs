@@ -15,6 +15,8 @@ use crate::{
 
 const MINUTE_NANOS: i128 = 60 * SECOND_NANOS;
 const HOUR_NANOS: i128 = 60 * MINUTE_NANOS;
+/// 2000-01-01, from which PostgreSQL counts. It rounds halves away from this time.
+const POSTGRES_EPOCH_NANOS: i128 = 946_684_800 * SECOND_NANOS;
 
 pub(super) const FUNCTIONS: &[&Function] = &[
     &Function {
@@ -84,7 +86,8 @@ pub(super) const FUNCTIONS: &[&Function] = &[
         name: "__round_time",
         overloads: &[Overload(&[Timestamp, Integer], Any, |row| {
             let unit = 10_i128.pow(9 - row.integer(1).clamp(0, 9) as u32);
-            Ok(Value::Nanos((row.nanos(0) + unit / 2).div_euclid(unit) * unit))
+            let offset = row.nanos(0) - POSTGRES_EPOCH_NANOS;
+            Ok(Value::Nanos(POSTGRES_EPOCH_NANOS + (offset + offset.signum() * unit / 2) / unit * unit))
         })],
     },
     &Function {
