@@ -8,8 +8,9 @@
 //! 2. While DataFusion plans it, `operators` and `functions` choose among overloads by the types of the operands.
 //! 3. On the plan, `types` and `fractions` apply PostgreSQL's rules for types, `sets` writes out `EXCEPT ALL` and `DISTINCT ON`,
 //!    `sorted_input` passes on the order of subqueries, and `subqueries` makes joins of them.
-//! 4. After DataFusion's coercion, `casts` replaces conversions from text, `ordering` compares intervals by their length, `guards` keeps the
-//!    optimizer from wrong steps, and `sharing` evaluates only once what might give other rows the second time.
+//! 4. Just before DataFusion's coercion, `frames` types the keys of `RANGE` frames. After it, `casts` replaces conversions from text,
+//!    `ordering` compares intervals by their length, `guards` keeps the optimizer from wrong steps, and `sharing` evaluates only once what
+//!    might give other rows the second time.
 //!
 //! `interval` and `text` are the pure arithmetic and the text forms of values, and `interval_aggregates` adds intervals up. `clock` stops
 //! the time for a transaction.
@@ -17,6 +18,7 @@
 mod casts;
 mod clock;
 mod fractions;
+mod frames;
 mod functions;
 mod guards;
 mod interval;
@@ -61,7 +63,10 @@ use crate::legacy::Rules;
 /// Adds the planner of operators and the last stage to a session.
 pub(crate) fn add_rules(builder: &mut SessionStateBuilder) {
     builder.expr_planners().get_or_insert_default().insert(0, Arc::new(operators::OperatorPlanner));
-    builder.analyzer().get_or_insert_with(Analyzer::new).rules.push(Arc::new(AfterCoercion));
+    let rules = &mut builder.analyzer().get_or_insert_with(Analyzer::new).rules;
+    let coercion = rules.iter().position(|rule| rule.name() == "type_coercion").unwrap_or(0);
+    rules.insert(coercion, Arc::new(frames::RangeFrames));
+    rules.push(Arc::new(AfterCoercion));
     guards::add_to(builder);
     let parser = &mut builder.config().get_or_insert_default().options_mut().sql_parser;
     (parser.parse_float_as_decimal, parser.enable_subquery_sort_elimination) = (true, false);

@@ -7,17 +7,12 @@ use datafusion::{
     common::{DFSchema, plan_err},
     error::Result,
     logical_expr::{
-        Cast, DdlStatement, Expr, ExprSchemable as _, LogicalPlan, Projection, RecursiveQuery, WindowFrame,
-        WindowFrameBound, cast,
+        Cast, DdlStatement, Expr, ExprSchemable as _, LogicalPlan, Projection, RecursiveQuery, cast,
     },
 };
 
 use super::types::class::{self, Class};
-use crate::{
-    exact::unconstrained_operand,
-    number::{Number, decimal_type},
-    rewrite::columns,
-};
+use crate::{exact::unconstrained_operand, rewrite::columns};
 
 pub(super) const WHOLE_DECIMAL: DataType = DataType::Decimal128(20, 0);
 /// The places of a column that is declared as `NUMERIC`.
@@ -54,25 +49,6 @@ pub(super) fn widen_product(left: &mut Expr, right: &mut Expr, schema: &DFSchema
         }
     }
     true
-}
-
-/// Returns a type for the exact key of a `RANGE` that also has the digits of the frame's offsets, if its own lacks them. An integer becomes
-/// a decimal, because DataFusion extends a frame over the NULLs if one of its bounds overflows.
-pub(super) fn range_key_type(key: &DataType, frame: &WindowFrame) -> Option<DataType> {
-    if key.is_integer() {
-        return decimal_type(u64::MAX.ilog10() + 1, 0);
-    }
-    let DataType::Decimal128(precision, scale) = *key else { return None };
-    let offsets = [&frame.start_bound, &frame.end_bound].into_iter().filter_map(|bound| match bound {
-        WindowFrameBound::Preceding(offset) | WindowFrameBound::Following(offset) => {
-            Number::parse(offset.try_as_str()??)
-        }
-        WindowFrameBound::CurrentRow => None,
-    });
-    let own = (u32::from(precision).saturating_add_signed(-i32::from(scale)), scale.max(0) as u32);
-    let needed = offsets
-        .fold(own, |(whole, places), offset| (whole.max(offset.whole_digits()), places.max(offset.scale())));
-    decimal_type(needed.0, needed.1).filter(|_| needed != own)
 }
 
 /// Fails if each round would be rounded to the few places of the first term.

@@ -16,8 +16,7 @@ use datafusion::{
     error::Result,
     functions::math::expr_fn::round,
     logical_expr::{
-        BinaryExpr, Cast, Expr, ExprSchemable as _, LogicalPlan, Operator, Projection, Union, WindowFrame,
-        WindowFrameBound, WindowFrameUnits, cast,
+        BinaryExpr, Cast, Expr, ExprSchemable as _, LogicalPlan, Operator, Projection, Union, cast,
         expr::{InSubquery, Placeholder, SetComparison},
         lit,
     },
@@ -26,7 +25,7 @@ use datafusion::{
 use self::class::{Class, Classes};
 use super::{
     casts::{abbreviated_offset, is_readable_as},
-    fractions::{WHOLE_DECIMAL, check_recursion, is_exact, range_key_type, widen_product},
+    fractions::{WHOLE_DECIMAL, check_recursion, is_exact, widen_product},
     functions::{FLOAT_DIGITS, Kind, OUTPUT, ROUND_FLOAT},
 };
 use crate::{
@@ -170,12 +169,6 @@ fn unify(mut operands: Vec<&mut Expr>, types: &[DataType], meeting: Meeting) -> 
     has_changed
 }
 
-fn has_no_offsets(frame: &WindowFrame) -> bool {
-    [&frame.start_bound, &frame.end_bound]
-        .iter()
-        .all(|bound| bound.is_unbounded() || **bound == WindowFrameBound::CurrentRow)
-}
-
 fn literal_as_double(literal: &ScalarValue) -> Option<f64> {
     literal.cast_to(&DataType::Utf8).ok()?.try_as_str()??.parse().ok()
 }
@@ -278,31 +271,6 @@ impl Rewriter<'_> {
                 case.expr.as_deref_mut().is_some_and(|subject| {
                     self.unify(std::iter::once(subject).chain(whens), Meeting::Operator)
                 }) | self.unify(thens.into_iter().chain(case.else_expr.as_deref_mut()), Meeting::Column)
-            }
-            // DataFusion's `RANGE` refuses some types. Without offsets, it is the same as `GROUPS`.
-            Expr::WindowFunction(call)
-                if call.params.window_frame.units == WindowFrameUnits::Range
-                    && has_no_offsets(&call.params.window_frame) =>
-            {
-                let is_refused = call
-                    .params
-                    .order_by
-                    .iter()
-                    .any(|key| matches!(Kind::of(&self.type_of(&key.expr)), Kind::Time | Kind::Interval));
-                if is_refused {
-                    call.params.window_frame.units = WindowFrameUnits::Groups;
-                }
-                is_refused
-            }
-            // An offset takes the type of the key, and would be rounded to its places.
-            Expr::WindowFunction(call)
-                if call.params.window_frame.units == WindowFrameUnits::Range
-                    && let [key] = &call.params.order_by[..]
-                    && let Some(to) = range_key_type(&self.type_of(&key.expr), &call.params.window_frame) =>
-            {
-                let key = &mut call.params.order_by[0].expr;
-                *key = cast(std::mem::take(key), to);
-                true
             }
             Expr::InSubquery(InSubquery { expr: value, subquery, .. })
             | Expr::SetComparison(SetComparison { expr: value, subquery, .. }) => {
