@@ -57,6 +57,7 @@ def test_parameters_match_postgres(postgres_url):
         ("SELECT $1::int, $2::int", 2.5, Decimal("2.5")),
         ("SELECT (CASE WHEN false THEN abs($1) ELSE -0.5 END)::int", Decimal("1.5")),
         ("SELECT round($1), round($2), 7 / $3", 2.5, Decimal("2.5"), 2),
+        ("SELECT $1::timestamp(0), $2::timestamp(3)", moment + timedelta(seconds=0.5), "2024-01-01 10:00:00.0006"),
     ]
     with empty_servers(postgres_url) as servers:
         for query, *values in cases:

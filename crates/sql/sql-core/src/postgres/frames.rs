@@ -2,7 +2,7 @@
 
 use datafusion::{
     arrow::datatypes::{DataType, TimeUnit},
-    common::{DFSchema, config::ConfigOptions, tree_node::Transformed},
+    common::{DFSchema, ScalarValue, config::ConfigOptions, plan_err, tree_node::Transformed},
     error::Result,
     logical_expr::{
         Expr, ExprSchemable as _, LogicalPlan, WindowFrame, WindowFrameBound, WindowFrameUnits, cast,
@@ -10,11 +10,12 @@ use datafusion::{
     optimizer::AnalyzerRule,
 };
 
-use super::functions::Kind;
+use super::{functions::Kind, interval};
 use crate::{
     legacy::{Rules, transform_current},
     number::{Number, decimal_type},
     rewrite::rewrite_node,
+    time::DAY_NANOS,
 };
 
 /// Runs after the rules of `exact`, because they change the places of decimals.
@@ -32,7 +33,7 @@ impl AnalyzerRule for RangeFrames {
         }
         let rewritten = transform_current(plan, |node| match node {
             LogicalPlan::Window(_) => rewrite_node(node, |mut expr, schema| {
-                let has_changed = rewrite(&mut expr, schema);
+                let has_changed = rewrite(&mut expr, schema)?;
                 Ok(Transformed::new_transformed(expr, has_changed))
             }),
             node => Ok(Transformed::no(node)),
@@ -41,11 +42,11 @@ impl AnalyzerRule for RangeFrames {
     }
 }
 
-fn rewrite(expr: &mut Expr, schema: &DFSchema) -> bool {
-    let Expr::WindowFunction(call) = expr else { return false };
+fn rewrite(expr: &mut Expr, schema: &DFSchema) -> Result<bool> {
+    let Expr::WindowFunction(call) = expr else { return Ok(false) };
     let (frame, keys) = (&mut call.params.window_frame, &mut call.params.order_by);
     if frame.units != WindowFrameUnits::Range {
-        return false;
+        return Ok(false);
     }
     // DataFusion's `RANGE` refuses some types. Without offsets, it is the same as `GROUPS`.
     if has_no_offsets(frame) {
@@ -54,14 +55,31 @@ fn rewrite(expr: &mut Expr, schema: &DFSchema) -> bool {
         if is_refused {
             frame.units = WindowFrameUnits::Groups;
         }
-        return is_refused;
+        return Ok(is_refused);
     }
-    let [key] = &mut keys[..] else { return false };
-    let Some(to) = key.expr.get_type(schema).ok().and_then(|from| wider_type(&from, frame)) else {
+    let [key] = &mut keys[..] else { return Ok(false) };
+    let from = key.expr.get_type(schema)?;
+    if from.is_temporal() && may_end_before_start(frame) {
+        return plan_err!("the frame {frame} may end before it starts");
+    }
+    let Some(to) = wider_type(&from, frame) else { return Ok(false) };
+    key.expr = cast(std::mem::take(&mut key.expr), to);
+    Ok(true)
+}
+
+/// DataFusion can't evaluate such a frame. Its own check compares intervals field by field, so that a day is longer than 49 hours.
+fn may_end_before_start(frame: &WindowFrame) -> bool {
+    use WindowFrameBound::{Following, Preceding};
+    let ((Preceding(far), Preceding(near)) | (Following(near), Following(far))) =
+        (&frame.start_bound, &frame.end_bound)
+    else {
         return false;
     };
-    key.expr = cast(std::mem::take(&mut key.expr), to);
-    true
+    let parse = |offset: &ScalarValue| interval::parse(offset.try_as_str()??, "second");
+    let Some((near, far)) = parse(near).zip(parse(far)) else { return false };
+    let months = i128::from(far.months) - i128::from(near.months);
+    let days_min = months * if months > 0 { 28 } else { 31 } + i128::from(far.days) - i128::from(near.days);
+    days_min * DAY_NANOS + i128::from(far.nanoseconds) < i128::from(near.nanoseconds)
 }
 
 fn has_no_offsets(frame: &WindowFrame) -> bool {

@@ -225,7 +225,7 @@ fn cast(cast: &mut Expr) -> Result<()> {
             **value = template::expr(&format!("{UNCONSTRAINED}(_0)"), &[take(value)]);
         }
         // Arrow's cast would cut off the rest.
-        DataType::Timestamp(Some(digits @ 0..6), zone) if !is_parameter => {
+        DataType::Timestamp(Some(digits @ 0..6), zone) => {
             let zone = if matches!(zone, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone) {
                 "TIMESTAMPTZ"
             } else {
