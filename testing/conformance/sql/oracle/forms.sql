@@ -31,6 +31,7 @@ SELECT date_trunc('week', d), date_trunc('quarter', ts), date_trunc('day', tz, '
 SELECT to_char(ts, 'YYYY-MM-DD HH24:MI'), to_char(price,'FM999.00'), to_date('31.01.2026','DD.MM.YYYY'), to_timestamp(1767225600.123), to_timestamp(f) FROM p
 SELECT ts AT TIME ZONE 'Europe/Berlin', tz AT TIME ZONE 'Europe/Berlin', tz AT TIME ZONE 'CET', tz AT TIME ZONE 'EST' FROM p
 SELECT 'abcdef'::varchar(3), 'abc'::char, ' 12 '::int, 't'::bool, 1::bool, true::int, '1e3'::float8, '1.50'::numeric, 'Jan 5, 2020'::date, '2020-01-01 10:00+02'::timestamp, '10:30'::time
+SELECT date_part('second', TIMESTAMP '2024-03-01 08:15:30.5')::int, (date_part('year', DATE '2025-01-01') / 10)::int, extract(second FROM TIMESTAMP '2024-03-01 08:15:30.5')::int
 SELECT at::timestamp(0), at::timestamp(3), at::timestamptz(0) FROM (VALUES ('1969-12-31 00:00:01.5'), ('1999-12-31 23:59:59.5'), ('1985-06-01 10:00:00.0005'), ('1985-06-01 10:00:00.6'), ('2000-01-01 00:00:00.5'), ('2024-02-29 10:00:00.0005')) t(at)
 SELECT percentile_cont(0.9) WITHIN GROUP (ORDER BY price), percentile_disc(0.5) WITHIN GROUP (ORDER BY name), mode() WITHIN GROUP (ORDER BY n DESC), percentile_cont(0.5) WITHIN GROUP (ORDER BY ts - d), avg(ts - d), sum(ts - d), max(ts - d), variance(n), stddev(id), corr(id, f) FROM p
 SELECT -id AS id FROM p ORDER BY id + 0 LIMIT 1

@@ -476,3 +476,17 @@ WITH RECURSIVE both_ids AS (WITH lefts AS (SELECT 100 AS id) SELECT id FROM left
 SELECT id, sum(k) OVER (PARTITION BY 1 > f / 10 ORDER BY id), count(*) OVER (PARTITION BY k, id * 2 > 30), rank() OVER (PARTITION BY true ORDER BY k) FROM moving
 SELECT k, sum(count(*)) OVER (PARTITION BY k + 1 > 2) FROM lefts GROUP BY ROLLUP (k)
 SELECT id, m.k, l.k, max(m.k) OVER (PARTITION BY l.k * 2 > m.k) FROM moving m JOIN lefts l USING (id)
+
+-- Grouping sets beside a unique key, and with positions.
+CREATE TABLE numbered_item (id INT PRIMARY KEY, g INT, v INT)
+INSERT INTO numbered_item VALUES (1, 1, 30), (2, 1, 10), (3, 2, 20), (4, NULL, 5)
+SELECT id, g, grouping(id, g), count(*) FROM numbered_item GROUP BY id, ROLLUP (g)
+SELECT id, g, sum(v) FROM numbered_item GROUP BY 1, CUBE (2)
+SELECT id, g AS x, v, v / 20 AS y FROM numbered_item GROUP BY id, ROLLUP (x, v / 20)
+SELECT g AS x, v / 20 AS y, count(*) FROM numbered_item GROUP BY ROLLUP (1, 2)
+SELECT g AS x, n, count(*) FROM (SELECT g, count(*) AS n FROM numbered_item GROUP BY g) counts GROUP BY x, ROLLUP (n)
+
+-- The limit of a correlated subquery whose order is passed on.
+SELECT id, (SELECT array_agg(id) FROM (SELECT b.id FROM numbered_item b WHERE b.id <> a.id ORDER BY b.v LIMIT 2) least_two) FROM numbered_item a
+SELECT id, (SELECT id FROM (SELECT b.id FROM numbered_item b WHERE b.id <> a.id ORDER BY b.v) sorted LIMIT 1) FROM numbered_item a
+SELECT id, EXISTS ((SELECT b.id FROM numbered_item b WHERE b.id <> a.id ORDER BY b.v LIMIT 1) EXCEPT ALL SELECT 4) FROM numbered_item a

@@ -7,8 +7,10 @@ use datafusion::sql::sqlparser::ast::{
 };
 
 use super::relations::{Part, column_name};
+use crate::normalized_name;
 
-/// Adds to `GROUP BY` the columns that the query mentions and that its keys determine.
+/// Adds to `GROUP BY` the columns that the query mentions and that its keys determine. A column of a grouping set is not
+/// added, because the other sets must lack it.
 pub(super) fn group_by_determined(select: &mut Select, order_by: Option<&OrderBy>, parts: &[Part]) {
     let GroupByExpr::Expressions(keys, _) = &select.group_by else { return };
     let resolved = |key: &Expr| match key {
@@ -20,6 +22,21 @@ pub(super) fn group_by_determined(select: &mut Select, order_by: Option<&OrderBy
         }
         other => Some(other.clone()),
     };
+    let aliased = |key: &Expr| {
+        select.projection.iter().find_map(|item| match (item, key) {
+            (SelectItem::ExprWithAlias { expr, alias }, Expr::Identifier(name))
+                if normalized_name(alias) == normalized_name(name) =>
+            {
+                Some(expr.clone())
+            }
+            _ => None,
+        })
+    };
+    let sets = keys.iter().flat_map(|key| match key {
+        Expr::Rollup(sets) | Expr::Cube(sets) | Expr::GroupingSets(sets) => &sets[..],
+        _ => &[],
+    });
+    let set_keys: Vec<_> = sets.flatten().flat_map(|key| [resolved(key), aliased(key)]).flatten().collect();
     let keys: Vec<_> = keys.iter().filter_map(resolved).collect();
     let mut added = Vec::new();
     for part in parts {
@@ -45,7 +62,9 @@ pub(super) fn group_by_determined(select: &mut Select, order_by: Option<&OrderBy
                 || visit_expressions(&select.having, find).is_break()
                 || order_by.is_some_and(|order_by| visit_expressions(order_by, find).is_break())
         };
-        let others = columns.iter().filter(|column| !is_grouped(column)).filter(is_mentioned);
+        let is_in_set = |column: &String| set_keys.iter().any(|key| part.is_named_by(column, key));
+        let others =
+            columns.iter().filter(|column| !is_grouped(column) && !is_in_set(column)).filter(is_mentioned);
         added.extend(others.filter_map(|column| part.value(&Ident::with_quote('"', column))));
     }
     if let GroupByExpr::Expressions(keys, _) = &mut select.group_by {

@@ -15,7 +15,8 @@ use datafusion::{
     functions_window::expr_fn::row_number,
     logical_expr::{
         Aggregate, Expr, ExprFunctionExt as _, Join, JoinConstraint, JoinType, Limit, LogicalPlan,
-        LogicalPlanBuilder, Operator, Projection, Union, binary_expr, cast, lit, utils::conjunction,
+        LogicalPlanBuilder, Operator, Projection, SubqueryAlias, Union, binary_expr, cast, lit,
+        utils::conjunction,
     },
 };
 
@@ -81,6 +82,16 @@ fn same(left: &Keyed, right: &Keyed) -> Result<Vec<Expr>> {
 
 fn project(plan: LogicalPlan, results: impl IntoIterator<Item = Expr>) -> Result<LogicalPlan> {
     Projection::try_new(Vec::from_iter(results), Arc::new(plan)).map(LogicalPlan::Projection)
+}
+
+/// Whether a plan only computes and names columns from the rows of a sort.
+fn is_above_sort(plan: &LogicalPlan) -> bool {
+    let (LogicalPlan::Projection(Projection { input, .. })
+    | LogicalPlan::SubqueryAlias(SubqueryAlias { input, .. })) = plan
+    else {
+        return false;
+    };
+    matches!(**input, LogicalPlan::Sort(_)) || is_above_sort(input)
 }
 
 pub(super) struct Domain<'a> {
@@ -235,14 +246,16 @@ impl<'a> Domain<'a> {
 
     /// Numbers the rows of each key in their order, and keeps those within the limit.
     fn limit(&self, limit: Limit) -> Result<Keyed> {
-        let (mut input, mut results) = (Arc::unwrap_or_clone(limit.input), None);
-        // The projection drops the sort keys that are no results.
-        if let LogicalPlan::Projection(projection) = &input
-            && matches!(*projection.input, LogicalPlan::Sort(_))
-        {
-            (results, input) = (Some(projection.expr.clone()), LogicalPlan::clone(&projection.input));
+        let mut input = Arc::unwrap_or_clone(limit.input);
+        // A projection may drop the sort keys, so the limit moves down to the sort.
+        if is_above_sort(&input) {
+            let below = |input| {
+                let (skip, fetch) = (limit.skip.clone(), limit.fetch.clone());
+                Ok(Transformed::yes(LogicalPlan::Limit(Limit { skip, fetch, input: Arc::new(input) })))
+            };
+            return self.evaluate(input.map_children(below)?.data);
         }
-        let (result, name) = (results.unwrap_or_else(|| columns(&input)), self.names.fresh("number"));
+        let (result, name) = (columns(&input), self.names.fresh("number"));
         let number = match input {
             LogicalPlan::Sort(sort) => {
                 input = Arc::unwrap_or_clone(sort.input);

@@ -109,9 +109,9 @@ fn replace(name: &str, expr: &Expr) -> Result<Option<Expr>> {
             return of_call("CAST(_0 AS INT)");
         }
         ("date_part", [field, value]) if let Some(field) = text_of(field) => {
-            return Ok(Some(extract(&field, (*value).clone())));
+            return Ok(Some(template::expr("CAST(_0 AS DOUBLE)", &[extract(&field, (*value).clone())])));
         }
-        ("date_part", [_, _]) => "\"extract\"(_0, _1)",
+        ("date_part", [_, _]) => "CAST(\"extract\"(_0, _1) AS DOUBLE)",
         ("date_trunc", [field, value])
             if let Some(field) = text_of(field).map(|field| field.to_ascii_lowercase()) =>
         {

@@ -113,6 +113,7 @@ pub(super) fn select(select: &mut Select) -> Result<()> {
             other => vec![other],
         };
         *keys = std::mem::take(keys).into_iter().flat_map(fields).collect();
+        keys.iter_mut().try_for_each(|key| write_out_positions(key, &select.projection))?;
     }
     resolve_windows(&mut select.projection, &select.named_window)?;
     resolve_windows(&mut select.qualify, &select.named_window)?;
@@ -125,6 +126,27 @@ pub(super) fn select(select: &mut Select) -> Result<()> {
         }
         if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item {
             expand_series(expr);
+        }
+    }
+    Ok(())
+}
+
+/// Replaces the positions in grouping sets, which DataFusion would take for constants.
+fn write_out_positions(key: &mut Expr, results: &[SelectItem]) -> Result<()> {
+    let (Expr::Rollup(sets) | Expr::Cube(sets) | Expr::GroupingSets(sets)) = key else { return Ok(()) };
+    let written = results.iter().map_while(|result| match result {
+        SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr),
+        _ => None,
+    });
+    for key in sets.iter_mut().flatten() {
+        if let Expr::Value(literal) = key
+            && let Value::Number(position, _) = &literal.value
+        {
+            let at = position.parse::<usize>().ok().and_then(|position| position.checked_sub(1));
+            let Some(result) = at.and_then(|at| written.clone().nth(at)) else {
+                return plan_err!("GROUP BY {position} is not a result before any *; name the column");
+            };
+            *key = Expr::Nested(Box::new(result.clone()));
         }
     }
     Ok(())
