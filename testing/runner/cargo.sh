@@ -98,6 +98,7 @@ build_all_features() (
   read -ra arguments <<< "$(full_selection) --test optional --test slatedb --test tikv --lib"
   build_binary "$CARGO_TARGET_DIR/debug/klamm" cargo build "${arguments[@]}" --bins --examples && list_tests full "${arguments[@]}" || exit
   # Tests look for the stand-in for TiKV beside themselves, among the intermediate files.
+  mkdir -p "$CARGO_BUILD_BUILD_DIR/debug/examples"
   ln -f "$CARGO_TARGET_DIR/debug/examples/fake_tikv" "$CARGO_BUILD_BUILD_DIR/debug/examples/"
 )
 
