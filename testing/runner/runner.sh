@@ -60,7 +60,7 @@ main() {
   case ${1:-} in
     -h | --help) help; return ;;
     --outdated) list_outdated_suites; return ;;
-    --seconds) echo "${suite_seconds[${2:?name a suite}]:-0}"; return ;;
+    --seconds) echo "${suite_seconds[${2:?name a suite}]:?this suite has no estimate}"; return ;;
     --quick) read -rd '' -a names < <(echo "$quick_steps"; expand_all "${@:2}") ;;
     --step) names=("${@:2}") ;;
     "") read -rd '' -a names < <(echo "$default_steps"; expand_all "${@:2}") ;;

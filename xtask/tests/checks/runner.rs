@@ -20,12 +20,12 @@ steps=(
   "red     600 normal compile - an extra step"
   "blue    600 normal -       - another extra step"
   "main    600 normal -       - a step that CI always runs"
-  "sim     600 normal -       - a step that CI always starts"
-  "types   600 normal -       - a step that CI runs if it fits"
+  "sim     600 normal -       - a step that CI runs if it fits"
+  "types   600 normal -       - another such step"
 )
 default_steps="compile lint" quick_steps=compile
 suites=("red red steps/red" "blue blue steps/blue")
-declare -A suite_seconds=([red]=1000)
+declare -A suite_seconds=([main]=2400 [sim]=1000 [types]=1 [red]=1000 [blue]=1)
 aliases=()
 for name in compile lint red blue main sim types; do eval "step_$name() { source steps/$name; }"; done
 before_steps() { limit_build_cache; }
@@ -133,25 +133,41 @@ fn ci_repeats_a_known_suite_until_it_passes_with_its_inputs() {
 #[test]
 fn ci_fails_when_the_default_steps_fail() {
     let project = Project::new("ci_fails");
-    project.check("KLAMM_CI_SECONDS=70m bash .ci/run", false, "must be a number of seconds, not 70m");
+    project.check("KLAMM_CI_SECONDS=70m bash .ci/run", false, "a positive number of seconds, not 70m");
     project.write("steps/lint", "false");
     project.check("bash .ci/run", false, "4 passed, 1 failed");
     project.write("steps/main", "false");
-    project.check("KLAMM_CI_SECONDS=0 bash .ci/run", false, "2 passed, 2 failed");
-    project.write("test", "#!/bin/sh\necho 0; [ -n \"$1\" ]\n");
+    project.check("bash .ci/run", false, "3 passed, 2 failed");
+    project.write("test", "#!/bin/sh\necho 1; [ -n \"$1\" ]\n");
     project.check("bash .ci/run", false, "0 passed, 1 failed");
 }
 
 #[test]
-fn ci_stops_a_suite_at_the_deadline_and_leaves_it_outdated() {
-    let project = Project::new("ci_deadline");
+fn ci_fails_when_it_stops_a_suite() {
+    let project = Project::new("ci_stops");
+    let script = r#"#!/bin/sh
+case "$*" in
+  "--seconds main") echo 1000 ;;
+  --seconds*) echo 1 ;;
+  --outdated) ;;
+  sim) echo "5 passed, 0 failed"; exec sleep 500 ;;
+  *) echo "1 passed, 0 failed" ;;
+esac"#;
+    project.write("test", script);
+    let ending = "extra suites that ran: none\n\
+        extra suites that did not run, for lack of time: types (run them: ./test types)\n\
+        failed: ./test sim was stopped at the time limit\n\
+        7 passed, 1 failed";
+    project.check("KLAMM_CI_SECONDS=15 bash .ci/run", false, ending);
+}
+
+#[test]
+fn stopped_suite_stays_outdated() {
+    let project = Project::new("stopped_suite");
     project.check("./test blue", true, "1 passed, 0 failed");
-    project.write("steps/blue", "sleep 500");
-    let output = project.check("KLAMM_CI_SECONDS=10 bash .ci/run", true, "passed, 0 failed");
-    assert!(
-        output.lines().any(|line| line.contains("the time ran out") && line.ends_with(" blue)")),
-        "{output}"
-    );
+    project.write("steps/blue", "touch started; sleep 500");
+    let stop = "./test blue & until [ -e started ] || ! kill -0 $!; do sleep 0.1; done; kill $!; wait $!";
+    assert!(project.check(stop, false, "0 passed, 0 failed").contains("stopped"));
     assert_eq!(project.run("./test --outdated"), (true, "blue\n".to_owned()));
 }
 
@@ -160,18 +176,32 @@ fn ci_starts_no_suite_that_does_not_fit() {
     let project = Project::new("ci_fits");
     project.check("./test red", true, "2 passed, 0 failed");
     project.write("steps/red", "false");
+    project.write("steps/sim", "false");
     project.check(
         "KLAMM_CI_SECONDS=900 bash .ci/run",
         true,
-        "the time ran out: red (run them: ./test red)\n5 passed, 0 failed",
+        "that ran: types\nextra suites that did not run, for lack of time: sim red (run them: ./test sim red)\n4 passed, 0 failed",
     );
 }
 
 #[test]
-fn ci_always_starts_the_simulator() {
-    let project = Project::new("ci_simulator");
-    project.write("steps/sim", "false");
-    project.check("KLAMM_CI_SECONDS=0 bash .ci/run", false, "3 passed, 1 failed");
+fn ci_scales_estimates_by_the_time_of_main() {
+    let project = Project::new("ci_scales");
+    project.write("steps/main", "sleep 2");
+    project.check("KLAMM_CI_SECONDS=2000 bash .ci/run", true, "that ran: sim types\n5 passed, 0 failed");
+    project.write("test", &SCRIPT.replace("[main]=2400", "[main]=1"));
+    project.check(
+        "KLAMM_CI_SECONDS=2000 bash .ci/run",
+        true,
+        "sim (run them: ./test sim)\n4 passed, 0 failed",
+    );
+}
+
+#[test]
+fn ci_fails_on_a_suite_without_an_estimate() {
+    let project = Project::new("ci_no_estimate");
+    project.write("test", &SCRIPT.replace("[sim]=1000", ""));
+    project.check("bash .ci/run", false, "this suite has no estimate");
 }
 
 #[test]
