@@ -11,8 +11,10 @@ import java.io.PrintStream;
 import java.lang.reflect.InvocationTargetException;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.atomic.AtomicReference;
 import org.apache.kafka.common.utils.internals.Exit;
 
@@ -22,6 +24,7 @@ import org.apache.kafka.common.utils.internals.Exit;
  */
 public final class Tools {
     private static final ObjectMapper JSON = new ObjectMapper();
+    private static final Set<Thread> AWAITED = new HashSet<>();
 
     private static final String PACKAGE = "org.apache.kafka.tools.";
     private static final Map<String, String> TOOLS = Map.ofEntries(
@@ -88,10 +91,10 @@ public final class Tools {
         Runtime.getRuntime().halt(0);
     }
 
-    /** Waits for the threads that print what became of records. */
+    /** Waits for the threads that print what became of records. Each is awaited once, because verifiable-producer never closes its producer. */
     private static void awaitProducers() {
         for (Thread thread : Thread.getAllStackTraces().keySet()) {
-            if (thread.getName().startsWith("kafka-producer-network-thread")) {
+            if (thread.getName().startsWith("kafka-producer-network-thread") && AWAITED.add(thread)) {
                 try {
                     thread.join(5000);
                 } catch (InterruptedException interrupted) {
