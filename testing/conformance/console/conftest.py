@@ -18,8 +18,9 @@ def pytest_configure(config):
 
 @pytest.fixture(scope="session")
 def browser():
+    """The headless shell has the same engine. The whole browser also builds a window, with processes of its own, for each test."""
     with sync_playwright() as playwright:
-        yield playwright.chromium.launch(executable_path=shutil.which("chromium"))
+        yield playwright.chromium.launch(executable_path=shutil.which("chromium-headless-shell") or shutil.which("chromium"))
 
 
 @pytest.fixture(scope="session")
