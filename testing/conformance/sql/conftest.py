@@ -1,33 +1,31 @@
 """Each test, or each file, has brokers of its own. A panic in any of them fails it."""
 
-import pathlib, subprocess, tempfile, urllib.request
+import contextlib, functools
 
 import pytest
+from klamm_harness import S3, S3_CREDENTIALS, Launcher, temporary
 
 pytest.register_assert_rewrite("harness")
-from harness import CACHE, CLEAN, Broker, claim_port, eventually
+from harness import Broker
+
+
+@contextlib.contextmanager
+def launcher(folder):
+    with Launcher(folder, Broker) as start:
+        # The machine may be busy with other work.
+        yield functools.partial(start, "sql.priority=normal")
 
 
 @pytest.fixture
 def folder():
-    with tempfile.TemporaryDirectory(prefix="klamm-sql-") as path:
-        yield pathlib.Path(path)
+    with contextlib.ExitStack() as stack:
+        yield temporary(stack)
 
 
 @pytest.fixture
 def start(folder):
-    brokers = []
-
-    def start(*configs, **more):
-        # The machine may be busy with other work.
-        brokers.append(Broker(folder / f"broker-{len(brokers)}", "sql.priority=normal", *configs, **more))
-        return brokers[-1]
-
-    yield start
-    for broker in brokers:
-        broker.kill()
-        print(broker.log()[-3000:])
-    assert not any("panic" in broker.log() for broker in brokers)
+    with launcher(folder) as start:
+        yield start
 
 
 @pytest.fixture
@@ -36,33 +34,20 @@ def broker(start):
 
 
 @pytest.fixture(scope="module")
-def shared_broker():
+def start_shared():
+    """Starts brokers that last for all tests of a file."""
+    with contextlib.ExitStack() as stack, launcher(temporary(stack)) as start:
+        yield start
+
+
+@pytest.fixture(scope="module")
+def shared_broker(start_shared):
     """One for all tests of a file."""
-    with tempfile.TemporaryDirectory(prefix="klamm-sql-") as path:
-        broker = Broker(pathlib.Path(path), "sql.priority=normal")
-        yield broker
-        broker.kill()
-        assert "panic" not in broker.log(), broker.log()[-3000:]
+    return start_shared()
 
 
 @pytest.fixture
-def s3(folder):
+def s3():
     """The environment for a MinIO with the bucket klamm."""
-    (folder / "s3/klamm").mkdir(parents=True)
-    claim = claim_port()
-    address = f"127.0.0.1:{claim.getsockname()[1]}"
-
-    def is_ready():
-        try:
-            return urllib.request.urlopen(f"http://{address}/minio/health/cluster").status == 200
-        except OSError:
-            return False
-
-    root = {"MINIO_ROOT_USER": "klamm-test", "MINIO_ROOT_PASSWORD": "klamm-test", "MINIO_UPDATE": "off", "MINIO_BROWSER": "off"}
-    with claim, subprocess.Popen([CACHE / "minio/minio", "server", "--quiet", "--address", address, folder / "s3"], env=CLEAN | root) as server:
-        try:
-            eventually(is_ready)
-            yield {"AWS_ACCESS_KEY_ID": "klamm-test", "AWS_SECRET_ACCESS_KEY": "klamm-test", "AWS_REGION": "us-east-1",
-                   "AWS_ENDPOINT_URL": f"http://{address}", "AWS_ALLOW_HTTP": "true"}
-        finally:
-            server.kill()
+    with contextlib.ExitStack() as stack:
+        yield S3_CREDENTIALS | {"AWS_ENDPOINT_URL": f"http://{S3(stack).address}", "AWS_ALLOW_HTTP": "true"}

@@ -1,15 +1,13 @@
 """A klamm with SQL as a child process, and the ways into it. The tests and bench/sql use it."""
 
-import base64, json, os, pathlib, random, re, socket, subprocess, sys, urllib.error, urllib.request
+import base64, json, os, pathlib, re, subprocess, sys, urllib.error, urllib.request
 
 import psycopg
 
-sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "harness"))  # bench/sql puts only this folder on the path
-from klamm_harness import eventually
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "harness"))  # `python -m differential` has only this folder on the path
+from klamm_harness import BUILT, CACHE, ENVIRONMENT as CLEAN, BrokerProcess, claim_address, eventually
 
-CACHE = pathlib.Path(os.environ.get("KLAMM_CACHE", pathlib.Path.home() / ".cache/klamm"))
-KLAMM = os.environ.get("KLAMM_BIN", f"{os.environ.get('CARGO_TARGET_DIR', pathlib.Path(__file__).parents[3] / 'target')}/full/debug/klamm")
-CLEAN = {name: value for name, value in os.environ.items() if not name.startswith(("KLAMM_", "AWS_", "PG"))}
+KLAMM = os.environ.get("KLAMM_BIN", str(BUILT.parent / "full/debug/klamm"))
 WAIT_SECONDS = 90
 
 
@@ -17,47 +15,17 @@ class Refused(Exception):
     """The status of an answer, and its error."""
 
 
-def claim_port():
-    """As free_port in testing/support: the system gives no such port away during a restart, and its UDP twin keeps other tests off."""
-    for port in random.sample(range(12000, 13000), 1000):
-        claim = socket.socket(type=socket.SOCK_DGRAM)
-        try:
-            claim.bind(("127.0.0.1", port))
-            socket.create_server(("127.0.0.1", port)).close()
-            return claim
-        except OSError:
-            claim.close()
-    raise OSError("no port is free")
+class Broker(BrokerProcess):
+    """Starts at once, and keeps its ports across restarts. In a configuration, {address} stands for the Kafka port."""
 
-
-class Broker:
-    def __init__(self, folder, *configs, environment=None):
-        self.folder, self.environment, self.login = folder, CLEAN | (environment or {}), None
-        self.configs = dict.fromkeys(["listen", "http", "postgres"], "127.0.0.1:0") | dict(config.split("=", 1) for config in configs)
-        self.claim = claim_port()
-        self.configs["listen"] = self.configs["listen"].replace("127.0.0.1:0", f"127.0.0.1:{self.claim.getsockname()[1]}")
+    def __init__(self, folder, *configs, stack, environment=None):
+        self.address, self.http, self.postgres = (claim_address(stack) for _ in range(3))
+        self.login = None
+        defaults = {"listen": self.address, "http": self.http, "postgres": self.postgres}
+        given = dict(config.replace("{address}", self.address).split("=", 1) for config in configs)
+        super().__init__(stack, folder / "log", defaults | given, binary=KLAMM, environment=CLEAN | (environment or {}))
         folder.mkdir(exist_ok=True)
         self.start()
-
-    def start(self):
-        settings = [f"--set={key}={value}" for key, value in self.configs.items()]
-        with open(self.folder / "log", "a") as log:
-            self.process = subprocess.Popen([KLAMM, "serve", *settings], cwd=self.folder, env=self.environment, stdout=subprocess.PIPE, stderr=log)
-        assert self.process.stdout.readline(), self.log()
-        started = [line for line in self.log().splitlines() if "broker started" in line][-1]
-        self.address, self.http, self.postgres = (re.search(rf'{name}="?([\d.:]+)', started)[1] for name in ["address", "http", "postgres"])
-
-    def kill(self):
-        self.process.kill()
-        self.process.wait()
-
-    def restart(self):
-        """kill -9, and a start on the same port for Kafka's clients."""
-        self.kill()
-        self.start()
-
-    def log(self):
-        return (self.folder / "log").read_text()
 
     def memory(self, kind="RssAnon"):
         """In MB."""

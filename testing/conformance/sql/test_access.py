@@ -5,7 +5,7 @@ import base64, http.client, json, subprocess, time, urllib.error, urllib.request
 import psycopg, pytest
 from harness import CLEAN, KLAMM, Refused, eventually
 
-SECURED = ["listen=SASL_PLAINTEXT://127.0.0.1:0", "sasl.first.user=admin:secret"]
+SECURED = ["listen=SASL_PLAINTEXT://{address}", "sasl.first.user=admin:secret"]
 
 
 @pytest.fixture

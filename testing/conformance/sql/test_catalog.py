@@ -287,7 +287,7 @@ def test_temporary_tables(urls):
 
 @pytest.fixture
 def secured(start):
-    broker = start("listen=SASL_PLAINTEXT://127.0.0.1:0", "sasl.first.user=admin:secret")
+    broker = start("listen=SASL_PLAINTEXT://{address}", "sasl.first.user=admin:secret")
     broker.login = "admin:secret"
     broker.klamm("user", "set", "alice", input="wonderland\n")
     broker.klamm("acl", "allow", "alice", "read", "topic:open*")

@@ -8,29 +8,22 @@ import gzip
 import io
 import json
 import lzma
-import pathlib
 import re
-import tempfile
 
 import duckdb
 import fastavro
 import pyarrow
 import pyarrow.parquet
 import pytest
-from harness import Broker, Refused
+from harness import Refused
 
 CLEAN = 'zip,city,price,day\n01067,Köln,1234.5,2026-01-31\n20095,"a ""b"",;\nc",-0.25,2026-02-01\n80331,,7,\n'
 ROWS = list(csv.reader(io.StringIO(CLEAN)))
 
 
 @pytest.fixture(scope="module")
-def broker():
-    with tempfile.TemporaryDirectory(prefix="klamm-sql-") as path:
-        (pathlib.Path(path) / "f").mkdir()
-        broker = Broker(pathlib.Path(path), "sql.priority=normal", "sql.files=f")
-        yield broker
-        broker.kill()
-        assert "panic" not in broker.log()
+def broker(start_shared):
+    return start_shared("sql.files=f")
 
 
 def save(broker, name, data):

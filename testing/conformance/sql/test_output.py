@@ -17,23 +17,19 @@ import unicodedata
 
 import pyarrow.ipc
 import pytest
-from harness import KLAMM, Broker, Refused, eventually
+from harness import KLAMM, Refused, eventually
 
 # A window title by OSC, an 8-bit CSI, a return to the start of the line, DEL, overrides of the direction, and what looks like an escape.
 HOSTILE = "a\x1b]0;title\x07\x9b2J\r\t\x7f\u202eb\u2066 C:\\temp \\u001b"
 
 
 @pytest.fixture(scope="module")
-def broker(tmp_path_factory):
+def broker(start_shared):
     """The topic `torn` has a record that is no JSON, so a statement that reads it has a warning."""
-    broker = Broker(tmp_path_factory.mktemp("output") / "broker", "sql.priority=normal")
-    try:
-        broker.klamm("produce", "torn", input='{"n":1}\n{"n":\n{"n":2}\n')
-        broker.produce("hostile", [{"s": HOSTILE}])
-        yield broker
-    finally:
-        broker.kill()
-    assert "panic" not in broker.log()
+    broker = start_shared()
+    broker.klamm("produce", "torn", input='{"n":1}\n{"n":\n{"n":2}\n')
+    broker.produce("hostile", [{"s": HOSTILE}])
+    return broker
 
 
 @pytest.fixture(params=["local", "server"])

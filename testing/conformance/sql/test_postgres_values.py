@@ -1,41 +1,19 @@
 """Values, COPY and functions, each as a real PostgreSQL has them."""
 
+import contextlib
 import datetime
-import glob
 import math
-import os
-import pathlib
-import shutil
-import subprocess
-import tempfile
 from decimal import Decimal
 
 import psycopg
 import pytest
-from harness import CLEAN, eventually
+from klamm_harness import Postgres
 
 
 @pytest.fixture(scope="module")
 def postgres():
-    """A connection to a PostgreSQL that has only a socket in its folder."""
-    programs = pathlib.Path(max(glob.glob("/usr/lib/postgresql/*/bin/initdb"), default=None) or shutil.which("initdb")).parent
-    with tempfile.TemporaryDirectory(prefix="klamm-sql-") as folder:
-        user = "postgres" if os.getuid() == 0 else None  # It does not run as root.
-        if user:
-            shutil.chown(folder, user)
-        how = {"user": user, "cwd": folder, "env": CLEAN, "stdout": subprocess.DEVNULL}
-        subprocess.run(
-            [programs / "initdb", "--no-sync", "--auth=trust", "--encoding=UTF8", "--locale=C", "--username=judge", "data"],
-            check=True,
-            **how,
-        )
-        with subprocess.Popen([programs / "postgres", "-D", "data", "-k", folder, "-h", "", "-F", "--timezone=UTC"], **how) as server:
-            try:
-                eventually(lambda: psycopg.pq.PGconn.ping(f"host={folder} user=judge dbname=postgres".encode()), psycopg.pq.Ping.OK)
-                with psycopg.connect(host=folder, user="judge", dbname="postgres", autocommit=True) as connection:
-                    yield connection
-            finally:
-                server.terminate()
+    with contextlib.ExitStack() as stack, psycopg.connect(Postgres(stack, "fsync=off", "timezone=UTC").url, autocommit=True) as connection:
+        yield connection
 
 
 @pytest.fixture

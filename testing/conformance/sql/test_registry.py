@@ -15,7 +15,7 @@ from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSe
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format
-from harness import Refused, claim_port, eventually
+from harness import Refused, eventually
 
 UTC = datetime.UTC
 
@@ -304,7 +304,6 @@ def test_a_view_lives_through_changes(broker):
     )
     eventually(lambda: broker.sql("SELECT * FROM totals"), [("tea", 11)])
     broker.restart()
-    topic.registry = SchemaRegistryClient({"url": f"http://{broker.http}"})
     # The views' schema can't read this version.
     topic.avro(record(item="string", cents="long", **at), {"item": "tea", "cents": 100, "at": 3000})
     eventually(lambda: broker.sql("SELECT * FROM totals"), [("tea", 111)])
@@ -314,7 +313,7 @@ def test_a_view_lives_through_changes(broker):
 
 
 def test_rights(start):
-    broker = start("listen=SASL_PLAINTEXT://127.0.0.1:0", "sasl.first.user=admin:secret")
+    broker = start("listen=SASL_PLAINTEXT://{address}", "sasl.first.user=admin:secret")
     broker.login = "admin:secret"
     broker.klamm("user", "set", "alice", input="wonderland\n")
     registry = SchemaRegistryClient({"url": f"http://{broker.http}", "basic.auth.user.info": broker.login})
@@ -340,21 +339,20 @@ def test_rights(start):
 
 
 def test_another_registry(start):
-    with claim_port() as claim:
-        other = start(f"http=127.0.0.1:{claim.getsockname()[1]}")
-        broker = start(f"registry.url=http://{other.http}")
-        topic = Topic(broker, "far", registry=other)
-        topic.avro(record(n="int"), {"n": 1})
-        assert broker.klamm("sql", "--registry-url", f"http://{other.http}", "-o", "csv", "-c", "SELECT * FROM far") == "n\n1\n"
-        broker.sql("CREATE MATERIALIZED VIEW near AS SELECT n FROM far")
-        broker.settle("near")
-        unread = topic.register(record(m=("int", {"default": 0}), n="int"))
-        other.kill()
-        topic.raw(struct.pack(">bi", 0, unread) + b"\0\4")
-        eventually(lambda: "schema registry" in (broker.view("near")["error"] or ""))
-        with pytest.raises(Refused, match="503 schema registry"):
-            topic.ask()
-        assert broker.sql("SELECT 1") == [(1,)]
-        other.start()
-        eventually(lambda: broker.sql("SELECT n FROM near ORDER BY n"), [(1,), (2,)])
-        assert broker.view("near")["undecoded"] == 0
+    other = start()
+    broker = start(f"registry.url=http://{other.http}")
+    topic = Topic(broker, "far", registry=other)
+    topic.avro(record(n="int"), {"n": 1})
+    assert broker.klamm("sql", "--registry-url", f"http://{other.http}", "-o", "csv", "-c", "SELECT * FROM far") == "n\n1\n"
+    broker.sql("CREATE MATERIALIZED VIEW near AS SELECT n FROM far")
+    broker.settle("near")
+    unread = topic.register(record(m=("int", {"default": 0}), n="int"))
+    other.kill()
+    topic.raw(struct.pack(">bi", 0, unread) + b"\0\4")
+    eventually(lambda: "schema registry" in (broker.view("near")["error"] or ""))
+    with pytest.raises(Refused, match="503 schema registry"):
+        topic.ask()
+    assert broker.sql("SELECT 1") == [(1,)]
+    other.start()
+    eventually(lambda: broker.sql("SELECT n FROM near ORDER BY n"), [(1,), (2,)])
+    assert broker.view("near")["undecoded"] == 0

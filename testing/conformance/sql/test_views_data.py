@@ -1,27 +1,21 @@
 """Materialized views over records that are not as expected: other types, no JSON, tombstones, and disordered times."""
 
 import json
-import pathlib
 import struct
-import tempfile
 import time
 import urllib.request
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
-from harness import Broker, eventually
+from harness import eventually
 
 BEGIN_MS = 1_700_000_000_000
 
 
 @pytest.fixture(scope="module")
-def broker():
-    with tempfile.TemporaryDirectory(prefix="klamm-sql-") as folder:
-        broker = Broker(pathlib.Path(folder), "sql.priority=normal", "sql.memory.bytes=32MiB")
-        yield broker
-        broker.kill()
-        assert "panic" not in broker.log()
+def broker(start_shared):
+    return start_shared("sql.memory.bytes=32MiB")
 
 
 def create(broker, name, query, options="emit = 'changes'"):

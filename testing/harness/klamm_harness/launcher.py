@@ -10,7 +10,9 @@ from .ports import claim_address
 
 
 class Launcher:
-    """A context manager. At its end it kills the brokers, and checks their logs. `kind` is the default class of a broker."""
+    """A context manager. At its end it kills the brokers, and checks their logs.
+
+    `kind` is the default class of a broker: `Broker`, or another `BrokerProcess` whose constructor takes the same arguments."""
 
     def __init__(self, folder: Path, kind: type[Broker] = Broker) -> None:
         self.folder, self.kind, self.stack = folder, kind, ExitStack()

@@ -1,25 +1,19 @@
 """The two servers, each in a temporary folder and on loopback, and connections that return errors as values."""
 
 import contextlib
-import glob
-import os
-import shutil
-import signal
 import subprocess
-import tempfile
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from pathlib import Path
 
 import psycopg
-from harness import CACHE, CLEAN, Broker, claim_port
-from klamm_harness import eventually
+from harness import Broker
+from klamm_harness import Postgres, temporary
 
 from .results import Result, parse_value
 
 KLAMM_TIMEOUT_SECONDS = 60
-POSTGRES_SETTINGS = ["fsync=off", "timezone=UTC", "jit=off", "statement_timeout=3s", "log_min_messages=fatal", "unix_socket_directories="]
+POSTGRES_SETTINGS = ["fsync=off", "timezone=UTC", "jit=off", "statement_timeout=3s", "log_min_messages=fatal"]
 CONNECTION_LOST = "08006"
 
 
@@ -79,34 +73,11 @@ class Session:
         return result
 
 
-def postgres_programs() -> Path:
-    installed = glob.glob("/usr/lib/postgresql/*/bin/initdb")
-    initdb = max(installed, default=None) or shutil.which("initdb", path=f"{os.environ['PATH']}:{CACHE}/bin")
-    if not initdb:
-        raise RuntimeError("PostgreSQL is missing: run `testing/conformance/setup postgres`")
-    return Path(initdb).parent
-
-
 @contextlib.contextmanager
 def start_postgres() -> Iterator[str]:
     """Yields the URL. Text is sorted by its bytes, and has Unicode's upper and lower case."""
-    programs = postgres_programs()
-    user = "postgres" if os.getuid() == 0 else None  # PostgreSQL does not run as root.
-    with tempfile.TemporaryDirectory(prefix="klamm-sql-") as folder, claim_port() as claim:
-        if user:
-            shutil.chown(folder, user)
-        port = claim.getsockname()[1]
-        options = ["--no-sync", "--auth=trust", "--encoding=UTF8", "--locale=C", "--lc-ctype=C.UTF-8", "--username=oracle"]
-        subprocess.run([programs / "initdb", *options, "data"], check=True, user=user, cwd=folder, env=CLEAN, stdout=subprocess.DEVNULL)
-        settings = [f"--{setting}" for setting in [*POSTGRES_SETTINGS, "listen_addresses=127.0.0.1", f"port={port}"]]
-        command = [str(programs / "postgres"), "-D", "data", *settings]
-        with subprocess.Popen(command, user=user, cwd=folder, env=CLEAN, stderr=subprocess.DEVNULL) as server:
-            try:
-                url = f"postgresql://oracle@127.0.0.1:{port}/postgres"
-                eventually(lambda: psycopg.pq.PGconn.ping(url.encode()), psycopg.pq.Ping.OK)
-                yield url
-            finally:
-                server.send_signal(signal.SIGINT)  # A fast shutdown, which does not wait for clients.
+    with contextlib.ExitStack() as stack:
+        yield Postgres(stack, *POSTGRES_SETTINGS, superuser="oracle", ctype="C.UTF-8").url
 
 
 @dataclass(frozen=True)
@@ -132,8 +103,8 @@ class Servers:
 @contextlib.contextmanager
 def empty_servers(postgres_url: str) -> Iterator[Servers]:
     """A new broker, and an emptied PostgreSQL."""
-    with tempfile.TemporaryDirectory(prefix="klamm-sql-") as folder:
-        broker = Broker(Path(folder), "sql.priority=normal")
+    with contextlib.ExitStack() as stack:
+        broker = Broker(temporary(stack), "sql.priority=normal", stack=stack)
 
         def klamm_url() -> str:
             with contextlib.suppress(subprocess.TimeoutExpired):
@@ -150,5 +121,3 @@ def empty_servers(postgres_url: str) -> Iterator[Servers]:
         finally:
             main.close()
             second.close()
-            broker.kill()
-            broker.claim.close()
