@@ -1,15 +1,12 @@
 """Klamm and Apache Kafka with the same Kerberos settings, and kcat as their client."""
 
 import json
-import subprocess
 from contextlib import ExitStack
-from pathlib import Path
 
 from confluent_kafka.admin import AclBinding, AclOperation, AclPermissionType, AdminClient, NewTopic, ResourcePatternType, ResourceType
 from kdc import REALM, Kdc
-from klamm_harness import CACHE, DEADLINE_S, ENVIRONMENT, BrokerProcess, claim_address, claim_port, spawn, wait_for, wait_for_line
+from klamm_harness import DEADLINE_S, ENVIRONMENT, BrokerProcess, claim_address, claim_port, spawn, start_oracle, wait_for, wait_for_line
 
-ORACLE = Path(__file__).resolve().parent.parent / "oracle/kafka"
 RULES = [
     "RULE:[2:$1-$2](app-.*)s/[.]/_/g",
     f"RULE:[1:$1@$0](B.*@{REALM})s/@.*///L",
@@ -65,15 +62,8 @@ listener.name.short.connections.max.reauth.ms=2000
 
 class Kafka(Broker):
     def start(self) -> None:
-        variables = ENVIRONMENT | {
-            "KLAMM_CACHE": str(CACHE),
-            "KLAMM_ORACLE_DIR": str(self.kdc.new_path("kafka")),
-            "KLAMM_ORACLE_LISTENERS": self.listeners,
-            "KLAMM_ORACLE_PROPERTIES": self.properties,
-            "KAFKA_OPTS": f"-Djava.security.krb5.conf={self.kdc.conf} -Djava.security.auth.login.config={self.jaas}",
-        }
-        self.stack.callback(lambda: subprocess.run([ORACLE, "stop"], env=variables))
-        self.plain = subprocess.check_output([ORACLE, "start"], env=variables, text=True).strip()
+        options = f"-Djava.security.krb5.conf={self.kdc.conf} -Djava.security.auth.login.config={self.jaas}"
+        self.plain = start_oracle(self.stack, self.kdc.new_path("kafka"), self.listeners, self.properties, KAFKA_OPTS=options)
 
 
 class Klamm(Broker):

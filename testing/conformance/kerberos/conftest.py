@@ -5,9 +5,9 @@ import subprocess
 from contextlib import ExitStack
 
 import pytest
-from brokers import ORACLE, Kafka, Klamm
+from brokers import Kafka, Klamm
 from kdc import Kdc
-from klamm_harness import ENVIRONMENT, check_logs, temporary
+from klamm_harness import ENVIRONMENT, ORACLE, check_logs, temporary
 
 
 @pytest.fixture

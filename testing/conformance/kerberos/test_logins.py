@@ -3,8 +3,8 @@
 import re
 
 import pytest
-from brokers import ORACLE, SHORT_NAMES, Klamm, as_old_client, kcat
-from klamm_harness import claim_address, start_together
+from brokers import SHORT_NAMES, Klamm, as_old_client, kcat
+from klamm_harness import ORACLE, claim_address, start_together
 
 
 @pytest.mark.parametrize(("principal", "name"), SHORT_NAMES.items())

@@ -3,16 +3,14 @@
 import os
 import secrets
 import signal
-import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from clusters import Cluster
-from klamm_harness import DEADLINE_S, Launcher, claim_address, eventually, poll
+from klamm_harness import DEADLINE_S, ORACLE, Launcher, claim_address, eventually, poll, spawn, start_oracle
 from wire import Error, Message, call, first_error
 
-ORACLE = Path(__file__).parent.parent / "oracle/kafka"
 USER = "alice"
 GROUP_RESOURCE = 32
 MEMBERS_MAX = 8
@@ -113,10 +111,7 @@ class KafkaBroker(Target):
             "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,USERS:SASL_PLAINTEXT",
             f'listener.name.users.plain.sasl.jaas.config={module} required user_{USER}="{USER}";',
         ]
-        variables = {"DIR": str(folder), "PROPERTIES": "\n".join(settings), "LISTENERS": f"USERS://{sasl}"}
-        environment = os.environ | {f"KLAMM_ORACLE_{name}": value for name, value in variables.items()}
-        stack.callback(subprocess.check_call, [ORACLE, "stop"], env=environment)
-        super().__init__([subprocess.check_output([ORACLE, "start"], env=environment, text=True).strip()], sasl)
+        super().__init__([start_oracle(stack, folder, f"USERS://{sasl}", "\n".join(settings))], sasl)
         eventually(self.is_complete)
 
     @contextmanager
@@ -124,10 +119,8 @@ class KafkaBroker(Target):
         """Kills the only broker with SIGKILL, and restarts it before the block."""
         assert address == self.address
         os.kill(int((self.folder / "pid").read_text()), signal.SIGKILL)
-        with open(self.folder / "log", "a") as log:
-            process = subprocess.Popen([ORACLE, "tool", "kafka.Kafka", self.folder / "server.properties"], stdout=log, stderr=log)
-        self.stack.callback(process.wait)
-        self.stack.callback(process.kill)
+        command: list[str | Path] = [ORACLE, "tool", "kafka.Kafka", self.folder / "server.properties"]
+        process = spawn(self.stack, command, self.folder / "log", dict(os.environ))
         (self.folder / "pid").write_text(str(process.pid))
         eventually(self.is_complete, seconds=5 * DEADLINE_S)
         yield
