@@ -12,8 +12,10 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from klamm_harness import claim_address, claim_port
+
 from . import usage
-from .processes import Command, Server, free_ports
+from .processes import Command, Server
 from .subjects import BUCKET, Node, Subject, http_get, minio_environment, s3_environment
 from .waiting import wait_for
 
@@ -97,10 +99,9 @@ def launch(subject: Subject, count: int, delay_ms: float | None, folder: Path) -
             stack.callback(server.kill)
             return server
 
-        ports = free_ports(4 * count + 1)
         nodes = []
         for index in range(count):
-            client, peer, proxy, controller = ports[4 * index : 4 * index + 4]
+            client, peer, proxy, controller = (claim_port(stack) for _ in range(4))
             nodes.append(Node(index + 1, data / str(index + 1), client, peer, peer if delay_ms is None else proxy, controller))
         helpers, endpoint = [], ""
         if delay_ms is not None:
@@ -108,7 +109,7 @@ def launch(subject: Subject, count: int, delay_ms: float | None, folder: Path) -
             helpers.append(start("proxy", [sys.executable, "-I", PROXY, str(delay_ms / 2), *routes], {}))
         if subject.minio:
             (data / "s3" / BUCKET).mkdir(parents=True)
-            address = f"127.0.0.1:{ports[-1]}"
+            address = claim_address(stack)
             endpoint = f"http://{address}"
             minio: Command = [subject.minio, "server", "--quiet", "--address", address, data / "s3"]
             helpers.append(start("minio", minio, minio_environment(folder)))

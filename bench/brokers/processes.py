@@ -1,14 +1,13 @@
-"""Child processes on loopback: their environment, ports, logs and end."""
+"""Child processes on loopback: their environment, logs and end."""
 
-import itertools
 import os
-import random
 import re
-import socket
 import subprocess
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
+
+from klamm_harness import spawn
 
 from .errors import BenchError
 from .waiting import START_S, poll
@@ -18,24 +17,7 @@ Command = Sequence[str | Path]
 PROFILE_VARIABLE = "LLVM_PROFILE_FILE"
 # The user's settings for brokers and object stores must not reach the ones under test.
 ENVIRONMENT = {name: os.environ[name] for name in ("PATH", "JAVA_HOME", "LD_LIBRARY_PATH", PROFILE_VARIABLE) if name in os.environ}
-# Below the ephemeral ports, because a JVM binds its port seconds after it was chosen.
-PORTS = range(12000, 20000)
-# Klamm may also listen on the port that is so far above its peer port; no other port is chosen there.
-PEER_PORT_OFFSET = 1000
-# Successive calls continue in one order, so they do not return a port that is chosen but not yet bound.
-CANDIDATE_PORTS = itertools.cycle(random.sample(PORTS, len(PORTS)))
 READY_LINE = re.compile(rb"Klamm is ready on ([\d.:]+)")
-
-
-def free_ports(count: int) -> list[int]:
-    found: list[int] = []
-    for port in itertools.islice(CANDIDATE_PORTS, len(PORTS)):
-        if port // PEER_PORT_OFFSET % 2 == 0:
-            with suppress(OSError), socket.create_server(("127.0.0.1", port)):
-                found.append(port)
-        if len(found) == count:
-            return found
-    raise BenchError(f"fewer than {count} ports from {PORTS.start} to {PORTS.stop} are free")
 
 
 def last_lines(log: Path) -> str:
@@ -55,14 +37,12 @@ class Server:
 
     def __init__(self, command: Command, log: Path, environment: Mapping[str, str] | None = None) -> None:
         self.command, self.log, self.environment = command, log, ENVIRONMENT | dict(environment or {})
+        self.stack = ExitStack()
         self.start()
 
     def start(self) -> None:
-        with self.log.open("ab") as log:
-            self.log_offset = log.tell()
-            self.process = subprocess.Popen(
-                self.command, cwd=self.log.parent, env=self.environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
-            )
+        self.log_offset = self.log.stat().st_size if self.log.exists() else 0
+        self.process = spawn(self.stack, self.command, self.log, self.environment)
 
     def check(self) -> None:
         if (status := self.process.poll()) is not None:
@@ -94,5 +74,4 @@ class Server:
         if PROFILE_VARIABLE in self.environment:
             self.process.terminate()
             self.process.wait(START_S)
-        self.process.kill()
-        self.process.wait()
+        self.stack.close()

@@ -1,7 +1,8 @@
-"""The polling loop for all waits with a deadline. A condition ends the wait early by raising, as when a broker has died."""
+"""Waits with a deadline, which raise `BenchError`. A condition ends the wait early by raising, as when a broker has died."""
 
-import time
 from collections.abc import Callable
+
+import klamm_harness
 
 from .errors import BenchError
 
@@ -10,12 +11,11 @@ START_S = 120
 
 
 def poll(condition: Callable[[], object], timeout_s: float, interval_s: float = 0.05) -> bool:
-    """Returns whether the condition became true in time."""
-    deadline = time.monotonic() + timeout_s
-    while not condition():
-        if (left_s := deadline - time.monotonic()) <= 0:
-            return False
-        time.sleep(min(left_s, interval_s))
+    """Returns whether the condition became true in time. `interval_s` is the longest pause between two calls."""
+    try:
+        klamm_harness.poll("the condition is true", condition, bool, timeout_s, interval_s)
+    except klamm_harness.WaitTimeout:
+        return False
     return True
 
 

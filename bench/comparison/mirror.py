@@ -131,8 +131,7 @@ def klamm_copier(subject: Subject, source: Cluster, folder: Path) -> Iterator[Co
 @contextmanager
 def mirror_maker_copier(kafka: Subject, source: Cluster, folder: Path, class_path: str, settings: dict[str, str]) -> Iterator[Copier]:
     with launch(kafka, 1, None, folder) as target, ExitStack() as stack:
-        worker = MirrorMaker(class_path, folder, source.bootstrap, target.bootstrap, settings)
-        stack.callback(worker.server.kill)
+        worker = MirrorMaker(stack, class_path, folder, source.bootstrap, target.bootstrap, settings)
         target.wait_for_listeners()
         worker.wait_until_ready()
         yield Copier(target, worker.server, worker.start, worker.stop)

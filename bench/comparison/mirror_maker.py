@@ -2,11 +2,13 @@
 
 import json
 import urllib.request
+from contextlib import ExitStack
 from pathlib import Path
 
-from brokers.processes import Server, free_ports
+from brokers.processes import Server
 from brokers.subjects import KAFKA_JVM, QUIET_JAVA
 from brokers.waiting import START_S
+from klamm_harness import claim_address
 
 # The heap is that of bin/connect-mirror-maker.sh.
 JVM = ["-Xms256M", "-Xmx2G", *(flag for flag in KAFKA_JVM if not flag.startswith("-Xm"))]
@@ -15,10 +17,10 @@ CONNECTOR = "mirror"
 
 
 class MirrorMaker:
-    """Starts the worker. `settings` are added to the connector's configuration."""
+    """Starts the worker, which lasts as long as `stack`. `settings` are added to the connector's configuration."""
 
-    def __init__(self, class_path: str, folder: Path, source: str, target: str, settings: dict[str, str]) -> None:
-        self.url = f"http://127.0.0.1:{free_ports(1)[0]}"
+    def __init__(self, stack: ExitStack, class_path: str, folder: Path, source: str, target: str, settings: dict[str, str]) -> None:
+        self.url = f"http://{claim_address(stack)}"
         self.config = {
             "connector.class": "org.apache.kafka.connect.mirror.MirrorSourceConnector",
             "source.cluster.alias": "source",
@@ -42,6 +44,7 @@ class MirrorMaker:
         properties.write_text("".join(f"{key}={value}\n" for key, value in worker.items()))
         main = "org.apache.kafka.connect.cli.ConnectStandalone"
         self.server = Server(["java", *JVM, QUIET_JAVA, "-cp", class_path, main, properties], folder / "mirror-maker.log")
+        stack.callback(self.server.kill)
 
     def call(self, method: str, path: str, body: object = None) -> None:
         data = None if body is None else json.dumps(body).encode()

@@ -16,8 +16,8 @@ from dataclasses import dataclass, replace
 from brokers import tools, usage
 from brokers.cluster import Cluster, join, launch
 from brokers.errors import BenchError
-from brokers.processes import free_ports
 from brokers.subjects import minio_traffic_bytes
+from klamm_harness import claim_port
 
 from . import experiment
 from .cli import positive
@@ -95,7 +95,7 @@ def measure(cluster: Cluster, loads: Loads, megabytes: float, seconds: float, wa
         # The fill's last records are sealed, and so put again, only when more entries follow. That is no part of a move.
         warm_up = light.produce()
         control = observe(cluster, light, [], stack)
-        ports = free_ports(JOINING)
+        ports = [claim_port(stack) for _ in range(JOINING)]
         joined = observe(cluster, light, ports, stack)
         parts = (filled, warm_up, control.produced, joined.produced)
         topic.acknowledged = {key: sum(part[key] for part in parts) for key in ("records", "bytes", "checksum")}

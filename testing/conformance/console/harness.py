@@ -1,20 +1,13 @@
-"""The console in a browser, and the broker that serves it. The tests and bench/console use it."""
+"""The console in a browser. The tests and bench/console use it."""
 
 import os
 import pathlib
 import re
-import sys
 import urllib.parse
 from typing import Any
 
+from klamm_harness import CACHE, DEADLINE_S, eventually
 from playwright.sync_api import Browser, Locator, Route, expect
-
-# The benchmarks put only this folder on the path, and take the broker from here.
-sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "harness"))
-from klamm_harness import CACHE, DEADLINE_S, KLAMM, Broker, eventually  # noqa: E402
-from klamm_harness import ENVIRONMENT as CLEAN  # noqa: E402
-
-__all__ = ["CLEAN", "KLAMM", "MARKUP", "NARROW", "WIDE", "Broker", "Console", "segment"]
 
 WIDE, NARROW = {"width": 1280, "height": 800}, {"width": 390, "height": 800}
 # As markup, it would make an element that `Console.check` finds.

@@ -17,10 +17,10 @@ def poll[T](goal: str, fetch: Callable[[], T], is_done: Callable[[T], object], s
     """Returns the first value of `fetch` that `is_done` accepts. The pause between two calls grows to `pause_s_max`."""
     deadline, pause_s = time.monotonic() + seconds, FIRST_PAUSE_S
     while not is_done(value := fetch()):
-        if time.monotonic() > deadline:
+        if (left_s := deadline - time.monotonic()) <= 0:
             raise WaitTimeout(f"not within {seconds:.0f} s: {goal}\nthe last value: {value!r}")
         pause_s = min(pause_s, pause_s_max)
-        time.sleep(pause_s)
+        time.sleep(min(pause_s, left_s))
         pause_s *= 1.5
     return value
 
