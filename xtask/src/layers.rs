@@ -45,6 +45,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
         "klamm-node",
         &[
             "klamm-peer",
+            "klamm-text-files",
             "klamm-http-client",
             "klamm-registry-client",
             "klamm-net",
@@ -298,7 +299,10 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     ("klamm-store-bundles", &["klamm-store", "klamm-env", "klamm-model"]),
     ("klamm-store-file", &["klamm-store", "klamm-env", "klamm-model"]),
     ("klamm-store-slatedb", &["klamm-store-object", "klamm-store-remote", "klamm-store", "klamm-model"]),
-    ("klamm-store-object", &["klamm-store", "klamm-env", "klamm-model"]),
+    (
+        "klamm-store-object",
+        &["klamm-store", "klamm-http-client", "klamm-tls", "klamm-text-files", "klamm-env", "klamm-model"],
+    ),
     ("klamm-store-postgres", &["klamm-store-remote", "klamm-store", "klamm-tls", "klamm-model"]),
     (
         "klamm-store-raft",

@@ -50,7 +50,6 @@ mod storage;
 mod suggest;
 mod target;
 mod team;
-mod text;
 mod tls_files;
 mod top;
 mod topic;

@@ -25,27 +25,23 @@ impl fmt::Debug for Login {
     }
 }
 
-/// The result of a token callback: a token, or an error message.
-type TokenResult = std::result::Result<String, String>;
-
-/// A token callback. Its argument is the address of the broker that will receive the token.
-type TokenCallback = dyn Fn(&str) -> BoxFuture<'static, TokenResult> + Send + Sync;
-
-/// The decision whether a broker may receive a Kerberos ticket.
-type Permission = std::result::Result<(), Box<dyn std::error::Error + Send + Sync>>;
-type BrokerCheck = dyn Fn(&str) -> Permission + Send + Sync;
+/// Why a callback gave no token, or withheld it from a broker.
+type Refusal = Box<dyn std::error::Error + Send + Sync>;
+type TokenCallback = dyn Fn() -> BoxFuture<'static, std::result::Result<String, Refusal>> + Send + Sync;
+type BrokerCheck = dyn Fn(&str) -> std::result::Result<(), Refusal> + Send + Sync;
 
 /// The issuer of a source's tokens, which determines the SASL mechanism.
 #[derive(Clone)]
 pub(crate) enum Issuer {
     Bearer(Arc<TokenCallback>),
-    Kerberos(Initiator, Arc<BrokerCheck>),
+    Kerberos(Initiator),
 }
 
 /// A source of tokens for OAUTHBEARER or GSSAPI: see [`Client::with_token`](crate::Client::with_token).
 #[derive(Clone)]
 pub struct TokenSource {
     pub(crate) issuer: Issuer,
+    pub(crate) check: Arc<BrokerCheck>,
     /// The SASL extensions in their wire form, each with its terminator.
     pub(crate) extensions: Arc<str>,
 }
@@ -64,38 +60,32 @@ impl TokenSource {
     }
 
     /// Creates a source that calls `callback` for each login: on every new connection, and before a session expires. The callback returns a
-    /// token or an error message. Tokens are not cached here.
+    /// token or an error. Tokens are not cached here.
     pub fn from_fn<F, T>(callback: F) -> Self
     where
         F: Fn() -> T + Send + Sync + 'static,
-        T: Future<Output = std::result::Result<String, String>> + Send + 'static,
+        T: Future<Output = std::result::Result<String, Refusal>> + Send + 'static,
     {
-        Self::per_broker(move |_| callback())
-    }
-
-    /// Like [`Self::from_fn`], but `callback` receives the `host:port` of the broker that the token is for. A cluster can advertise any
-    /// address, so this lets the callback withhold a token. [`Self::token`] passes an empty address.
-    pub fn per_broker<F, T>(callback: F) -> Self
-    where
-        F: Fn(&str) -> T + Send + Sync + 'static,
-        T: Future<Output = std::result::Result<String, String>> + Send + 'static,
-    {
-        let issuer = Issuer::Bearer(Arc::new(move |address: &str| callback(address).boxed()));
-        Self { issuer, extensions: "".into() }
+        Self::new(Issuer::Bearer(Arc::new(move || callback().boxed())))
     }
 
     /// Creates a source that logs in with Kerberos (GSSAPI). It needs MIT's library at run time. It has no bearer token, so [`Self::token`]
     /// fails, and it sends no extensions.
     pub fn kerberos(initiator: Initiator) -> Self {
-        Self::kerberos_per_broker(initiator, |_| Ok(()))
+        Self::new(Issuer::Kerberos(initiator))
     }
 
-    /// Like [`Self::kerberos`], but `check` receives the `host:port` of each broker, and can withhold the ticket.
-    pub fn kerberos_per_broker(
-        initiator: Initiator,
-        check: impl Fn(&str) -> Permission + Send + Sync + 'static,
+    fn new(issuer: Issuer) -> Self {
+        Self { issuer, check: Arc::new(|_| Ok(())), extensions: "".into() }
+    }
+
+    /// Calls `check` with the `host:port` of each broker before it gets a token or a ticket, because a cluster can advertise any address.
+    /// [`Self::token`] passes an empty address.
+    pub fn with_check(
+        self,
+        check: impl Fn(&str) -> std::result::Result<(), Refusal> + Send + Sync + 'static,
     ) -> Self {
-        Self { issuer: Issuer::Kerberos(initiator, Arc::new(check)), extensions: "".into() }
+        Self { check: Arc::new(check), ..self }
     }
 
     /// Sends these SASL extensions (KIP-342) with each token. Returns None if a name is `auth` or has other characters than letters, or if
@@ -126,8 +116,9 @@ impl TokenSource {
                 "only Kafka listeners accept Kerberos; use a password or a token".to_owned(),
             ));
         };
-        let issued = callback(address);
-        let token = issued.await.map_err(|reason| Error::Other(format!("can't get a token: {reason}")))?;
+        let refused = |reason| Error::Other(format!("can't get a token: {reason}"));
+        (self.check)(address).map_err(refused)?;
+        let token = callback().await.map_err(refused)?;
         let token = token.trim();
         if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
             let reason = "the token is empty, or has spaces or other characters that no bearer token has";
@@ -147,7 +138,7 @@ mod tests {
         for bad in ["", "\n", "Bearer a", "a\u{1}b=c"] {
             assert!(TokenSource::fixed(bad).token().await.is_err(), "{bad:?}");
         }
-        let failing = TokenSource::from_fn(|| ready(Err("it is Sunday".to_owned())));
+        let failing = TokenSource::from_fn(|| ready(Err("it is Sunday".into())));
         assert_eq!(failing.token().await.unwrap_err().to_string(), "can't get a token: it is Sunday");
     }
 }

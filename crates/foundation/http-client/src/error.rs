@@ -1,6 +1,6 @@
 //! The errors of the client. Their messages omit the server's URL, which the caller adds.
 
-use std::{io, time::Duration};
+use std::{error::Error as StdError, io, iter, time::Duration};
 
 use http::StatusCode;
 use klamm_tls::BadPem;
@@ -8,38 +8,19 @@ use klamm_tls::BadPem;
 /// The reason why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The request's target or one of its headers is malformed.
+    /// One of the request's headers, or its target, is malformed.
     #[error(transparent)]
     InvalidRequest(#[from] http::Error),
-    /// The TCP connection to the server could not be opened.
-    #[error(transparent)]
-    Connect(io::Error),
+    /// The path would name another resource once it is normalized.
+    #[error("the names . and .. can't be part of a URL's path")]
+    DotSegment,
     /// The TLS configuration with the system's roots could not be built.
     #[error(transparent)]
-    TlsConfig(BadPem),
-    /// The TLS handshake failed, for example because the server's certificate is not trusted.
-    #[error(transparent)]
-    TlsHandshake(io::Error),
-    /// The connection to the proxy could not be opened, or broke before the tunnel was established.
-    #[error("the connection to the proxy {proxy} failed: {cause}")]
-    ProxyConnect {
-        /// The proxy's `host:port`.
-        proxy: String,
-        /// The network or protocol error.
-        cause: io::Error,
-    },
-    /// The proxy refused to open a tunnel, or requires other credentials.
-    #[error("the proxy {proxy} responded with {status}")]
-    ProxyRefused {
-        /// The proxy's `host:port`.
-        proxy: String,
-        /// The status of the proxy's response.
-        status: StatusCode,
-    },
-    /// The connection broke before the response was complete, or the response is not HTTP.
-    #[error(transparent)]
-    Interrupted(#[from] hyper::Error),
-    /// The call, or the attempt to connect, took longer than this limit.
+    TlsConfig(#[from] BadPem),
+    /// No connection was opened, it broke, or a redirect was refused.
+    #[error("{}", describe(.0))]
+    Transport(reqwest::Error),
+    /// The call took longer than this limit.
     #[error("no response within {} s", .0.as_secs())]
     Timeout(Duration),
     /// The response's body exceeds the limit.
@@ -48,24 +29,54 @@ pub enum Error {
         /// The size limit that was exceeded.
         bytes_max: usize,
     },
-    /// The response to [`Client::get`](crate::Client::get) is neither a success nor a usable redirect.
+    /// The response to [`Client::get`](crate::Client::get) is no success, or a proxy requires other credentials.
     #[error("the server responded with {0}")]
     Status(StatusCode),
-    /// A redirect leads away from `https`, or to a scheme other than HTTP.
-    #[error("the redirect to {0} is not to https")]
-    InsecureRedirect(url::Url),
-    /// The chain of redirects is too long.
-    #[error("too many redirects; configure the final URL")]
-    TooManyRedirects,
+}
+
+impl From<reqwest::Error> for Error {
+    fn from(error: reqwest::Error) -> Self {
+        Self::Transport(error.without_url())
+    }
 }
 
 impl Error {
     /// Whether an immediate retry on another connection may succeed. The server may have executed the failed request.
     pub fn is_transient(&self) -> bool {
-        match self {
-            Self::Connect(_) | Self::ProxyConnect { .. } | Self::Interrupted(_) => true,
-            Self::ProxyRefused { status, .. } => status.is_server_error(),
-            _ => false,
-        }
+        let Self::Transport(error) = self else { return false };
+        !(error.is_builder() || error.is_redirect() || error.is_timeout() || tls_remedy(error).is_some())
+    }
+
+    /// Whether the server's certificate was rejected.
+    pub fn is_untrusted_certificate(&self) -> bool {
+        let is_rejection = |cause: &(dyn StdError + 'static)| {
+            matches!(cause.downcast_ref(), Some(rustls::Error::InvalidCertificate(_)))
+        };
+        matches!(self, Self::Transport(error) if causes(error).any(is_rejection))
+    }
+
+    /// Whether the request was never sent, because no connection could be opened.
+    pub fn is_connect(&self) -> bool {
+        matches!(self, Self::Transport(error) if error.is_connect())
+    }
+}
+
+/// An error and its causes, including those that an [`io::Error`] wraps.
+pub fn causes<'a>(error: &'a (dyn StdError + 'static)) -> impl Iterator<Item = &'a (dyn StdError + 'static)> {
+    iter::successors(Some(error), |&error| match error.downcast_ref().and_then(io::Error::get_ref) {
+        Some(wrapped) => Some(wrapped as _),
+        None => error.source(),
+    })
+}
+
+fn tls_remedy(error: &reqwest::Error) -> Option<String> {
+    causes(error).find_map(|cause| cause.downcast_ref().map(klamm_tls::describe_failure))
+}
+
+fn describe(error: &reqwest::Error) -> String {
+    let cause = tls_remedy(error).unwrap_or_else(|| causes(error).last().unwrap_or(error).to_string());
+    match error.proxy_url() {
+        Some(proxy) => format!("the proxy {}: {cause}", proxy.authority()),
+        None => cause,
     }
 }

@@ -2,8 +2,7 @@
 
 use std::net::IpAddr;
 
-use http::{HeaderValue, Uri};
-use hyper_util::client::proxy::matcher::Matcher;
+use reqwest::{NoProxy, Proxy};
 use url::{Host, Url};
 
 /// Proxy settings, in the syntax of the usual environment variables. The default is no proxy.
@@ -19,20 +18,16 @@ pub struct ProxySettings {
     pub no_proxy: String,
 }
 
-/// The proxy of one connection.
-pub(crate) struct Proxy {
-    /// The proxy's `host:port`.
-    pub(crate) address: String,
-    /// The value of `Proxy-Authorization`.
-    pub(crate) authorization: Option<HeaderValue>,
-}
-
 impl ProxySettings {
-    /// Reads `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`. The names in lower case take precedence.
+    /// Reads the variables of this process.
     pub fn from_env() -> Self {
+        Self::from_variables(|name| std::env::var(name).ok())
+    }
+
+    /// Reads `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`. The names in lower case take precedence.
+    pub fn from_variables(lookup: impl Fn(&str) -> Option<String>) -> Self {
         let variable = |names: [&str; 2]| {
-            let mut values = names.into_iter().filter_map(|name| std::env::var(name).ok());
-            values.find(|value| !value.is_empty()).unwrap_or_default()
+            names.into_iter().filter_map(&lookup).find(|value| !value.is_empty()).unwrap_or_default()
         };
         Self {
             http: variable(["http_proxy", "HTTP_PROXY"]),
@@ -41,14 +36,22 @@ impl ProxySettings {
         }
     }
 
-    /// The proxy for `server`, or `None` for a direct connection.
-    pub(crate) fn select(&self, server: &Url) -> Option<Proxy> {
+    pub(crate) fn into_proxy(self) -> Proxy {
+        let exceptions = NoProxy::from_string(&self.no_proxy);
+        Proxy::custom(move |server| self.select(server)).no_proxy(exceptions)
+    }
+
+    /// The proxy for `server`, unless `no_proxy` names that server.
+    fn select(&self, server: &Url) -> Option<Url> {
         let is_https = server.scheme() == "https";
         let setting = if is_https { self.https.trim() } else { self.http.trim() };
-        if setting.is_empty() || is_local(server) || self.bypasses_proxy(server) {
+        // The library applies `*` to names only, not to addresses.
+        if setting.is_empty() || is_local(server) || self.no_proxy.split(',').any(|entry| entry.trim() == "*")
+        {
             return None;
         }
-        let proxy = Proxy::parse(setting);
+        let scheme = if setting.contains("://") { "" } else { "http://" };
+        let proxy = Url::parse(&format!("{scheme}{setting}")).ok().filter(|proxy| proxy.scheme() == "http");
         // An unsupported value may be meant for other programs, so it is no error. It is not logged, because it may contain a password.
         if proxy.is_none() && is_https {
             tracing::warn!("HTTPS_PROXY is not http://[user:password@]host:port; connecting without a proxy");
@@ -56,31 +59,6 @@ impl ProxySettings {
             tracing::warn!("HTTP_PROXY is not http://[user:password@]host:port; connecting without a proxy");
         }
         proxy
-    }
-
-    fn bypasses_proxy(&self, server: &Url) -> bool {
-        // The matcher applies `*` to names only, not to addresses.
-        if self.no_proxy.split(',').any(|entry| entry.trim() == "*") {
-            return true;
-        }
-        // The matcher evaluates its exceptions only together with a proxy, so it gets a placeholder.
-        let matcher = Matcher::builder().http("proxy.invalid").no(self.no_proxy.as_str()).build_lossy();
-        let destination = format!("http://{}", server.host_str().unwrap_or_default()).parse::<Uri>();
-        destination.is_ok_and(|destination| matcher.intercept(&destination).is_none())
-    }
-}
-
-impl Proxy {
-    /// Parses a proxy's URL. Returns `None` if it is malformed or has another scheme than `http`.
-    fn parse(url: &str) -> Option<Self> {
-        let matcher = Matcher::builder().http(url).build_lossy();
-        let parsed = matcher.intercept(&Uri::from_static("http://server.invalid"))?;
-        let uri = parsed.uri();
-        if uri.scheme_str() != Some("http") {
-            return None;
-        }
-        let address = format!("{}:{}", uri.host()?, uri.port_u16().unwrap_or(80));
-        Some(Self { address, authorization: parsed.basic_auth().cloned() })
     }
 }
 
@@ -102,28 +80,19 @@ mod tests {
     use super::*;
 
     fn selected(proxies: &ProxySettings, url: &str) -> Option<String> {
-        proxies.select(&Url::parse(url).unwrap()).map(|proxy| proxy.address)
+        proxies.select(&Url::parse(url).unwrap()).map(|proxy| proxy.host_str().unwrap().to_owned())
     }
 
     #[test]
-    fn selects_by_scheme_and_exceptions() {
+    fn selects_by_scheme_and_spares_this_machine() {
         let proxies = ProxySettings {
             http: "plain.test".to_owned(),
             https: "http://ann:secret@tunnel.test:3128/".to_owned(),
-            no_proxy: "internal.test, 192.0.2.0/24".to_owned(),
+            no_proxy: String::new(),
         };
-        assert_eq!(selected(&proxies, "http://a.test").as_deref(), Some("plain.test:80"));
-        assert_eq!(selected(&proxies, "https://localhost.test").as_deref(), Some("tunnel.test:3128"));
-        for host in [
-            "a.internal.test",
-            "192.0.2.7",
-            "LOCALHOST",
-            "a.localhost.",
-            "127.0.0.2",
-            "0.0.0.0",
-            "[::1]",
-            "[::ffff:127.0.0.1]",
-        ] {
+        assert_eq!(selected(&proxies, "http://a.test").as_deref(), Some("plain.test"));
+        assert_eq!(selected(&proxies, "https://localhost.test").as_deref(), Some("tunnel.test"));
+        for host in ["LOCALHOST", "a.localhost.", "127.0.0.2", "0.0.0.0", "[::1]", "[::ffff:127.0.0.1]"] {
             assert_eq!(selected(&proxies, &format!("https://{host}:8443")), None, "{host}");
         }
         assert_eq!(

@@ -15,7 +15,6 @@ mod credential;
 mod defects;
 mod delegation;
 mod hosts;
-pub mod msk;
 mod names;
 mod notation;
 pub mod plain;

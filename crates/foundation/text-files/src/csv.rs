@@ -1,7 +1,7 @@
 //! The CSV tokenizer: it finds the ends of records, and splits records into cells.
 //!
 //! Contract: it follows RFC 4180, with any line ending. A quote opens a quoted cell only at the start of the cell. An unclosed quote, or
-//! text after a closing one, is an error, because a lenient parser would silently lose rows there.
+//! text after a closing one, is an error, because a lenient parser would silently lose rows there. The crate `csv` is such a parser.
 
 use std::borrow::Cow;
 

@@ -1,5 +1,5 @@
-//! Splits real-world CSV and JSON files into records, and detects their encoding and dialect. SQL and `klamm produce` share it. It does no
-//! I/O.
+//! Splits real-world CSV and JSON files into records, and detects their dialect. SQL and `klamm produce` share it, and all
+//! readers of text use its [`decode`]. It does no I/O.
 //!
 //! Contract: memory use is bounded by the size of a record. Anything that is skipped, or guessed on weak evidence, is reported as a
 //! [`Notice`]. Errors and notices name no option, because each caller spells its options differently.
@@ -12,6 +12,7 @@ mod encoding;
 mod excerpt;
 mod objects;
 mod options;
+mod signature;
 mod sniff;
 mod spelling;
 mod split;
@@ -20,13 +21,11 @@ pub use encoding_rs::Encoding;
 
 pub use self::{
     csv::{CsvSyntax, QuoteError},
-    encoding::{
-        EncodingError, Transcoder, describe_file_format, describe_unsupported_format, detect_utf16,
-        encoding_named,
-    },
+    encoding::{DecodeError, EncodingError, Transcoder, decode, encoding_named, without_mark},
     excerpt::{excerpt, printable},
     objects::StructureError,
     options::{Notice, SplitOptions, TextFormat, TieBreaker},
+    signature::{describe_file_format, describe_unsupported_format},
     sniff::{CsvDialect, DELIMITERS, SkipReason},
     spelling::{LocaleSpelling, SPELLINGS, is_totals_row, is_typed, resembles_number_or_date},
     split::{FilePiece, PIECE_BYTES, SplitError, SplitProblem, Splitter},

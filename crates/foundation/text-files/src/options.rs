@@ -35,7 +35,7 @@ pub struct SplitOptions {
     pub header: Option<bool>,
     /// The number of lines above the first row.
     pub skip: Option<usize>,
-    /// The encoding of a file without a byte order mark.
+    /// The encoding of a file without a byte order mark. `None` means UTF-8.
     pub encoding: Option<&'static Encoding>,
     /// Whether a row of empty cells is a record.
     pub keeps_empty_rows: Option<bool>,
@@ -51,8 +51,6 @@ pub type TieBreaker = fn(lines: &[&str]) -> Option<u8>;
 /// A decision about a file that the user should hear of.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notice {
-    /// The file is not UTF-8, and is read as Windows-1252.
-    Windows1252,
     /// Rows above the header were skipped.
     TitleRows {
         /// The number of rows.

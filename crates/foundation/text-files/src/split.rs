@@ -12,6 +12,7 @@ use crate::{
     encoding::{EncodingError, Transcoder},
     objects::{JsonScanState, ScanStep, StructureError},
     options::{Notice, SplitOptions, TextFormat, TieBreaker},
+    signature::{SIGNATURE_BYTES_MAX, describe_unsupported_format},
     sniff::{CsvDialect, SniffError},
 };
 
@@ -33,8 +34,11 @@ pub struct SplitError {
 /// Why the rest of a file can't be split into records.
 #[derive(Debug, thiserror::Error)]
 pub enum SplitProblem {
+    /// The file has the signature of the format that is described here.
+    #[error("the file is {0}")]
+    OtherFormat(&'static str),
     /// The bytes are not text.
-    #[error(transparent)]
+    #[error("the file {0}")]
     Encoding(EncodingError),
     /// The sample of a CSV file has no complete row.
     #[error("there is no row here, or the first is too long to be a header")]
@@ -113,6 +117,8 @@ pub struct Splitter {
     options: SplitOptions,
     tie_breaker: TieBreaker,
     notices: Vec<Notice>,
+    /// The first bytes of the file.
+    signature: Vec<u8>,
     transcoder: Transcoder,
     /// The decoded text. The part that is not in any piece yet starts at the offset `start`, on the line number `line`.
     text: String,
@@ -132,6 +138,7 @@ impl Splitter {
         Self {
             file: file.into(),
             format,
+            signature: Vec::new(),
             transcoder: Transcoder::new(options.encoding),
             options,
             tie_breaker,
@@ -153,23 +160,19 @@ impl Splitter {
     pub fn push(&mut self, bytes: Option<&[u8]>) -> Result<(), SplitError> {
         self.text.drain(..std::mem::take(&mut self.start));
         self.is_eof = bytes.is_none();
-        let had_guessed = self.transcoder.has_guessed;
-        let pushed = self.transcoder.push(bytes.unwrap_or_default(), self.is_eof, &mut self.text);
-        if self.transcoder.has_guessed && !had_guessed {
-            self.notices.push(Notice::Windows1252);
+        let bytes = bytes.unwrap_or_default();
+        self.signature.extend(bytes.iter().take(SIGNATURE_BYTES_MAX - self.signature.len()));
+        if let Some(description) = describe_unsupported_format(&self.signature) {
+            return Err(self.error(0, SplitProblem::OtherFormat(description)));
         }
+        let pushed = self.transcoder.push(bytes, self.is_eof, &mut self.text);
         pushed.map_err(|cause| self.error(self.text.len(), SplitProblem::Encoding(cause)))
     }
 
     /// Makes the next pieces include the complete records that have arrived, for input that arrives slowly. The dialect of a CSV file is
     /// then detected as soon as there is a row below a header of several columns.
-    ///
-    /// # Errors
-    /// If the bytes are not valid text.
-    pub fn flush(&mut self) -> Result<(), SplitError> {
+    pub fn flush(&mut self) {
         self.is_flushing = true;
-        self.transcoder.decide_early();
-        self.push(Some(&[]))
     }
 
     /// Removes and returns the notices so far.
@@ -252,6 +255,11 @@ impl Splitter {
             return Ok(false);
         }
         let start = &self.text[..self.text.floor_char_boundary(PIECE_BYTES)];
+        // UTF-16 without a mark can be valid UTF-8, but it has a zero in its first line or right after it.
+        let first_line_end = start.find('\n').map_or(start.len(), |end| start.len().min(end + 2));
+        if self.options.encoding.is_none() && start.as_bytes()[..first_line_end].contains(&0) {
+            return Err(self.error(0, SplitProblem::Encoding(EncodingError::Zero)));
+        }
         if self.format == TextFormat::Json {
             self.records =
                 Some(RecordScanner::Json(JsonScanState::initial(start, self.options.is_json_lines)));

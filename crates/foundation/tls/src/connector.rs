@@ -55,6 +55,11 @@ impl Connector {
         Ok(Self(TlsConnector::from(Arc::new(config))))
     }
 
+    /// The configuration, for a library that makes its own connections.
+    pub fn config(&self) -> ClientConfig {
+        ClientConfig::clone(self.0.config())
+    }
+
     /// Performs the TLS handshake, verifies that the server is `host`, and returns the encrypted connection.
     ///
     /// # Errors

@@ -29,4 +29,5 @@ pub use key_store::{
 pub use names::expiry_time;
 pub use net::SecuredNet;
 pub use pem::BadPem;
+pub use refusal::describe_failure;
 pub use verifier::server_verifier;

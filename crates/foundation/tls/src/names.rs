@@ -74,7 +74,7 @@ fn escaped_string_value(value: &Any<'_>) -> Option<String> {
 
 /// Formats a value as `#` and the hex of its DER encoding, including its tag and length.
 fn hex_der_value(value: &Any<'_>) -> Option<String> {
-    let digits: String = value.to_der_vec().ok()?.iter().map(|byte| format!("{byte:02x}")).collect();
+    let digits = hex::encode(value.to_der_vec().ok()?);
     Some(format!("#{digits}"))
 }
 

@@ -94,30 +94,35 @@ fn tls_error(error: &io::Error) -> Option<&Error> {
 
 /// Adds the remedy to a handshake error. Network errors are returned unchanged.
 pub(crate) fn with_remedy(error: io::Error) -> io::Error {
-    let remedy = match tls_error(&error) {
-        None => return error,
-        Some(Error::InvalidCertificate(CertificateError::Other(other)))
-            if other.0.is::<CertificateRejection>() =>
-        {
-            return io::Error::new(error.kind(), other.0.to_string());
+    match tls_error(&error).map(describe_failure) {
+        Some(description) => io::Error::new(error.kind(), description),
+        None => error,
+    }
+}
+
+/// Describes a failed handshake, with its remedy.
+pub fn describe_failure(error: &Error) -> String {
+    let remedy = match error {
+        Error::InvalidCertificate(CertificateError::Other(other)) if other.0.is::<CertificateRejection>() => {
+            return other.0.to_string();
         }
-        Some(Error::InvalidCertificate(_)) => "check the peer's certificate, and trust its CA",
-        Some(Error::NoCertificatesPresented) => {
+        Error::InvalidCertificate(_) => "check the peer's certificate, and trust its CA",
+        Error::NoCertificatesPresented => {
             "give the client a certificate whose issuer is in ssl.ca.location, or relax ssl.client.auth"
         }
-        Some(Error::AlertReceived(_)) => {
+        Error::AlertReceived(_) => {
             "the peer refused: check that it trusts this end's certificate, and that the certificate names the host"
         }
-        Some(Error::InvalidMessage(_)) => {
+        Error::InvalidMessage(_) => {
             "the peer seems not to speak TLS: use security.protocol SSL or SASL_SSL, or https, at both ends"
         }
-        Some(Error::NoApplicationProtocol) => "the client wants another protocol: check its port",
-        Some(_) => {
+        Error::NoApplicationProtocol => "the client wants another protocol: check its port",
+        _ => {
             "the peer needs TLS 1.3, or TLS 1.2 with ECDHE and AES-GCM or ChaCha20, and must support the key's type; \
              ssl.enabled.protocols and ssl.cipher.suites may narrow that"
         }
     };
-    io::Error::new(error.kind(), format!("{error}; {remedy}"))
+    format!("{error}; {remedy}")
 }
 
 /// Logs the failed handshakes of an acceptor. Certificate errors have their own rate limit, so that port scans can't suppress them.

@@ -138,7 +138,7 @@ impl LocationArgs {
         let Some(path) = &self.encryption_key_file else { return Ok(None) };
         let failed = |cause: &dyn Display| CliError::failed(format!("{}: {cause}", path.display()));
         let bytes = read_key_file(env, path).await.map_err(|error| failed(&error))?;
-        let text = text::decode(&bytes)
+        let text = klamm_text_files::decode(&bytes)
             .ok()
             .filter(|_| bytes.len() <= KEY_FILE_BYTES_MAX)
             .ok_or(InvalidEncryptionKey);

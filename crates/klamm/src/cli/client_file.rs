@@ -16,7 +16,7 @@ use klamm_tls::{
     KeyPair, Passwords, Role, StoreError, decrypt_key, open_key_store, open_trust_store, rewrap_pem,
 };
 
-use super::{CliError, say::print_stderr, text};
+use super::{CliError, say::print_stderr};
 
 const KEY_PASSWORD_PROPERTY: &str = "ssl.key.password";
 const KEYSTORE_PASSWORD_PROPERTY: &str = "ssl.keystore.password";
@@ -110,7 +110,7 @@ async fn bytes(env: &Env, path: &Path) -> Result<Vec<u8>, CliError> {
 }
 
 async fn store_bytes(env: &Env, path: &Path) -> Result<Vec<u8>, CliError> {
-    text::without_mark(bytes(env, path).await?)
+    klamm_text_files::without_mark(bytes(env, path).await?)
         .map_err(|cause| CliError::failed(printable(&format!("{} {cause}", path.display()))))
 }
 

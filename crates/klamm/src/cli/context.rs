@@ -13,7 +13,6 @@ use super::{
     listing::{OutputArgs, OutputTable, print},
     registry::RegistryArgs,
     say::print_stderr,
-    text,
 };
 
 /// The subcommands of `klamm context`.
@@ -105,7 +104,7 @@ impl ContextsFile {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
             Err(error) => return Err(CliError::failed(format!("can't read {}: {error}", path.display()))),
         };
-        let text = text::without_mark(text)
+        let text = klamm_text_files::without_mark(text)
             .map_err(|cause| CliError::failed(format!("{} {cause}", path.display())))?;
         let text = String::from_utf8_lossy(&text);
         // The parser's full error quotes the line, which may contain a password, so report only the line number.

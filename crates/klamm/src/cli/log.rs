@@ -96,7 +96,7 @@ fn log<W: Write + 'static>(
 
 fn filter(klamm_log: &str) -> EnvFilter {
     // The Raft and Delta Lake libraries log routine steps at a visible level, so they are off unless `klamm.log` names them.
-    EnvFilter::try_new(format!("openraft=off,deltalake=off,buoyant_kernel=off,{klamm_log}"))
+    EnvFilter::try_new(format!("openraft=off,aws_=off,deltalake=off,buoyant_kernel=off,{klamm_log}"))
         .unwrap_or_default()
 }
 

@@ -7,7 +7,7 @@ use klamm::Env;
 use klamm_registry_client::{Error, RegistryClient};
 use klamm_schema::Side;
 
-use super::{CliError, ConnectionArgs, say::print_stderr, text};
+use super::{CliError, ConnectionArgs, say::print_stderr};
 
 /// The environment variable with the registry's URL. A broker reads it as `registry.url`.
 pub(super) const URL_VARIABLE: &str = "KLAMM_REGISTRY_URL";
@@ -102,7 +102,7 @@ pub(super) async fn client_for_url(url: &str, ca: Option<PathBuf>) -> Result<Reg
             let roots =
                 roots.map_err(|error| CliError::failed(format!("can't read {}: {error}", file.display())))?;
             Some(
-                text::without_mark(roots)
+                klamm_text_files::without_mark(roots)
                     .map_err(|cause| CliError::failed(format!("{} {cause}", file.display())))?,
             )
         }

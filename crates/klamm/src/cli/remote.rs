@@ -19,7 +19,6 @@ use super::{
     client_file::{self, ClientSettings},
     context::{self, Context},
     say::print_stderr,
-    text,
     tls_files::COMMAND_PASSWORDS,
 };
 
@@ -385,13 +384,21 @@ impl ConnectionArgs {
 
 /// Returns a token source that reads the file for each login, because another program may replace the token.
 fn file_token_source(env: Env, file: PathBuf) -> TokenSource {
-    TokenSource::from_fn(move || read_token(env.clone(), file.clone()))
+    TokenSource::from_fn(move || {
+        let (env, file) = (env.clone(), file.clone());
+        async move {
+            let bytes = env.disk.read_input(&file).await;
+            let token = bytes.and_then(|bytes| Ok(klamm_text_files::decode(&bytes)?));
+            Ok(token.map_err(|cause| UnreadableToken { file, cause })?)
+        }
+    })
 }
 
-/// Reads a token file. The error is a `String` because the released signature of [`TokenSource::from_fn`] requires it.
-async fn read_token(env: Env, file: PathBuf) -> Result<String, String> {
-    let bytes = env.disk.read_input(&file).await.map_err(|error| format!("{}: {error}", file.display()))?;
-    text::decode(&bytes).map_err(|cause| format!("{} {cause}", file.display()))
+#[derive(Debug, thiserror::Error)]
+#[error("{}: {cause}", .file.display())]
+struct UnreadableToken {
+    file: PathBuf,
+    cause: std::io::Error,
 }
 
 /// Parses comma-separated `HOST:PORT` addresses. The port defaults to 9092. As in Kafka's clients, a listener's name may come first.

@@ -6,7 +6,7 @@ use std::path::Path;
 use klamm::Env;
 use klamm_tls::{KeyPair, Passwords, Role, StoreError, decrypt_key, open_key_store, open_trust_store};
 
-use super::{CliError, text};
+use super::CliError;
 
 /// The names of the environment variables that hold the passwords of one connection's TLS files.
 pub(super) struct PasswordVariables {
@@ -71,7 +71,8 @@ async fn read_nonempty_file(env: &Env, file: &Path) -> Result<Vec<u8>, CliError>
     if bytes.is_empty() {
         return Err(CliError::failed(format!("{} is empty", file.display())));
     }
-    text::without_mark(bytes).map_err(|cause| CliError::failed(format!("{} {cause}", file.display())))
+    klamm_text_files::without_mark(bytes)
+        .map_err(|cause| CliError::failed(format!("{} {cause}", file.display())))
 }
 
 fn password_from_env(variable: &str) -> String {

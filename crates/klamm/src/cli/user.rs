@@ -10,7 +10,6 @@ use super::{
     CliError, ConnectionArgs,
     acl::principal,
     listing::{OutputArgs, OutputTable, print},
-    text,
 };
 
 /// The subcommands of `klamm user`.
@@ -97,7 +96,7 @@ fn read_password() -> Result<String, CliError> {
     let mut bytes = Vec::new();
     let read = std::io::stdin().read_to_end(&mut bytes);
     read.map_err(|error| CliError::failed(format!("can't read the password from standard input: {error}")))?;
-    let text = text::decode(&bytes)
+    let text = klamm_text_files::decode(&bytes)
         .map_err(|cause| CliError::failed(format!("the password on standard input {cause}")))?;
     match text.trim_end_matches(['\r', '\n']) {
         "" => Err(CliError::failed("there is no password on standard input")),

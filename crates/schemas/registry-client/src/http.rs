@@ -8,9 +8,7 @@ use std::{fmt, num::NonZeroU32, sync::Arc, time::Duration};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use klamm_env::Env;
-use klamm_http_client::{
-    Client, Error as HttpError, Method, Options, ProxySettings, Request, Response, StatusCode, header,
-};
+use klamm_http_client::{Client, Error as HttpError, Method, Options, Request, Response, StatusCode, header};
 use klamm_tls::{Connector, Trust};
 use percent_encoding::percent_decode_str;
 use url::Url;
@@ -100,12 +98,12 @@ impl Endpoint {
         })?;
         let options = Options {
             tls,
-            proxies: ProxySettings::from_env(),
             timeout: Some(REQUEST_TIMEOUT),
             connect_timeout: Some(CONNECT_TIMEOUT),
             retry_window: REQUEST_TIMEOUT,
             response_bytes_max: RESPONSE_BYTES_MAX,
             idle_connections_max: IDLE_CONNECTIONS_MAX,
+            ..Options::default()
         };
         let authorization =
             credentials.map(|credentials| format!("Basic {}", BASE64_STANDARD.encode(credentials)));
@@ -147,12 +145,7 @@ impl Endpoint {
         target: &str,
         body: Bytes,
     ) -> Result<Response<Bytes>, HttpError> {
-        let request = self.request(method, target, body)?;
-        if method == Method::DELETE {
-            self.client.send_once(&self.url, request).await
-        } else {
-            self.client.send(&self.url, request).await
-        }
+        self.client.send(&self.url, self.request(method, target, body)?).await
     }
 
     /// Returns whether the response has a `Retry-After` header. [`Self::send`] has already honored the header as far as its deadline

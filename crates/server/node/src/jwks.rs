@@ -170,7 +170,12 @@ async fn refresh_keys_forever(validator: Arc<JwksValidator>, url: Url, refresh: 
 async fn fetch_jwks(env: &Env, url: &Url) -> io::Result<Bytes> {
     if url.scheme() == "file" {
         let path = url.to_file_path().map_err(|()| io::Error::other("not a valid file path"))?;
-        return env.disk.read_input(&path).await.map(crate::byte_order_mark::without_mark).map(Bytes::from);
+        return env
+            .disk
+            .read_input(&path)
+            .await
+            .and_then(|bytes| Ok(klamm_text_files::without_mark(bytes)?))
+            .map(Bytes::from);
     }
     http_client::get(env, url).await
 }

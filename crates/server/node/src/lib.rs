@@ -5,7 +5,6 @@
 //! it. `jwks` fetches the keys that verify tokens. `dynamic_config` applies configuration changes while the broker runs. [`recovery`]
 //! repairs the data directories of a stopped broker. [`dev`] runs brokers for tests, and `faults` injects failures into their requests.
 
-mod byte_order_mark;
 mod certificates;
 pub mod config;
 pub mod dev;

@@ -66,7 +66,7 @@ pub(crate) async fn read_jaas_file(env: &Env, config: &Config) -> Result<JaasSec
         .disk
         .read_input(Path::new(&config.sasl_jaas_location))
         .await
-        .map(crate::byte_order_mark::without_mark)
+        .and_then(|bytes| Ok(klamm_text_files::without_mark(bytes)?))
         .map_err(|error| jaas_error(config, &format!("a JAAS file: {error}")))?;
     jaas::sections(&String::from_utf8_lossy(&bytes)).map_err(|error| jaas_error(config, &error.to_string()))
 }

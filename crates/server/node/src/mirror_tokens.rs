@@ -4,27 +4,28 @@
 //! its own AWS credentials only for the hosts that its configuration lists. Both are checked at every login. The same holds for
 //! Kerberos, where only the configuration chooses the keytab, the principal and the service name (`docs/adr/0077`).
 
-mod client_credentials;
+mod msk;
 
 use std::{future::ready, net::IpAddr, sync::Arc};
 
+use aws_credential_types::Credentials;
 use klamm_client::TokenSource;
 use klamm_env::Env;
+use klamm_http_client::oauth::{ClientCredentials, Grant, SecretPlacement};
 use klamm_kerberos::{CredentialSource, Initiator};
 use klamm_mirror::{Sasl, Tls, TokenEndpoint, TokenProvider};
-use klamm_security::msk::{AwsKeys, sign_token};
+use url::Url;
 
-use self::client_credentials::ClientCredentials;
 use crate::{config::Config, stores};
 
-const USER_AGENT: &str = concat!("klamm/", env!("CARGO_PKG_VERSION"));
-
 /// A login that the broker's configuration does not allow.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 enum NotAllowed {
     // The URL is not quoted, because it may contain a secret.
     #[error("the token endpoint is not in klamm.mirror.allowed.token.urls; add it on every broker")]
     TokenEndpoint,
+    #[error("the token endpoint must be an http or https URL")]
+    TokenUrl,
     #[error(
         "the broker may not use its AWS credentials at {0:.255}; add the host to klamm.mirror.allowed.aws.hosts on every broker, or give the mirror an access key"
     )]
@@ -38,6 +39,10 @@ enum NotAllowed {
     )]
     KerberosPrincipal,
 }
+
+#[derive(Debug, thiserror::Error)]
+#[error("the broker has no AWS credentials: {0}")]
+struct NoAwsIdentity(stores::AwsIdentityError);
 
 /// The broker's implementation of [`TokenProvider`].
 pub(crate) struct MirrorTokens {
@@ -72,20 +77,37 @@ impl MirrorTokens {
 
 impl TokenProvider for MirrorTokens {
     fn client_credentials(&self, sasl: &Sasl, endpoint: &TokenEndpoint) -> TokenSource {
+        let refuse = |reason: NotAllowed| TokenSource::from_fn(move || ready(Err(reason.clone().into())));
         if !self.allowed_token_urls.split(',').any(|url| url.trim() == endpoint.url) {
-            return TokenSource::from_fn(|| ready(Err(NotAllowed::TokenEndpoint.to_string())));
+            return refuse(NotAllowed::TokenEndpoint);
         }
-        let grant = Arc::new(ClientCredentials::new(&self.env, sasl, endpoint));
+        let Some(url) =
+            Url::parse(&endpoint.url).ok().filter(|url| ["http", "https"].contains(&url.scheme()))
+        else {
+            return refuse(NotAllowed::TokenUrl);
+        };
+        let grant = Grant {
+            endpoint: url,
+            id: sasl.user.clone(),
+            secret: sasl.password.0.clone(),
+            scope: endpoint.scope.clone(),
+            placement: if endpoint.urlencode {
+                SecretPlacement::EncodedHeader
+            } else {
+                SecretPlacement::PlainHeader
+            },
+        };
+        let tokens = Arc::new(ClientCredentials::new(&self.env, grant));
         TokenSource::from_fn(move || {
-            let grant = Arc::clone(&grant);
-            async move { grant.token().await.map_err(|error| error.to_string()) }
+            let tokens = Arc::clone(&tokens);
+            async move { Ok(tokens.token().await?) }
         })
     }
 
     fn kerberos(&self, sasl: &Sasl) -> TokenSource {
         let allowed_hosts = Arc::clone(&self.allowed_kerberos_hosts);
         let is_own_principal = sasl.user.is_empty() || sasl.user == self.kerberos_principal;
-        TokenSource::kerberos_per_broker(self.kerberos.clone(), move |address| {
+        TokenSource::kerberos(self.kerberos.clone()).with_check(move |address| {
             match (is_listed(&allowed_hosts, address), is_own_principal) {
                 (false, _) => Err(NotAllowed::KerberosHost.into()),
                 (_, false) => Err(NotAllowed::KerberosPrincipal.into()),
@@ -96,27 +118,22 @@ impl TokenProvider for MirrorTokens {
 
     fn aws_iam(&self, sasl: &Sasl, region: &str, tls: Option<&Tls>) -> TokenSource {
         let (clock, region) = (Arc::clone(&self.env.clock), region.to_owned());
-        let sign = Arc::new(move |keys: AwsKeys<'_>| sign_token(keys, &region, clock.wall_ms(), USER_AGENT));
+        let sign = move |keys| Ok(msk::sign_token(keys, &region, clock.wall_ms())?);
         if !sasl.user.is_empty() {
-            let (key_id, secret_key) = (sasl.user.clone(), sasl.password.0.clone());
-            return TokenSource::from_fn(move || {
-                ready(Ok(sign(AwsKeys { key_id: &key_id, secret_key: &secret_key, session_token: None })))
-            });
+            let keys = Credentials::new(&sasl.user, &sasl.password.0, None, None, "mirror");
+            return TokenSource::from_fn(move || ready(sign(keys.clone())));
         }
         // With a CA of the user's choice, TLS would not prove that the peer is the allowed host.
         let is_host_verified = tls.is_some_and(|tls| tls.ca.is_none());
         let (allowed_hosts, identity) = (Arc::clone(&self.allowed_aws_hosts), Arc::clone(&self.aws_identity));
-        TokenSource::per_broker(move |address| {
-            let allowed = check_aws_host(&allowed_hosts, address, is_host_verified);
-            let (identity, sign) = (Arc::clone(&identity), Arc::clone(&sign));
+        TokenSource::from_fn(move || {
+            let (identity, sign) = (Arc::clone(&identity), sign.clone());
             async move {
-                allowed.map_err(|error| error.to_string())?;
-                let keys = identity.credentials().await;
-                let keys = keys.map_err(|error| format!("the broker has no AWS credentials: {error}"))?;
-                let session_token = keys.token.as_deref();
-                Ok(sign(AwsKeys { key_id: &keys.key_id, secret_key: &keys.secret_key, session_token }))
+                let keys = identity.credentials().await.map_err(NoAwsIdentity)?;
+                sign(Credentials::new(&keys.key_id, &keys.secret_key, keys.token.clone(), None, "broker"))
             }
         })
+        .with_check(move |address| Ok(check_aws_host(&allowed_hosts, address, is_host_verified)?))
     }
 }
 

@@ -12,6 +12,7 @@ use hyper::{Request, header};
 use klamm_bearer::{BadToken, Bearer, KeySet, NamingRules, TokenRules};
 use klamm_env::Env;
 use klamm_http::{IdentityProvider, LoginAttempt, SignOnError};
+use klamm_http_client::oauth;
 use oauth2::{
     AsyncHttpClient, AuthType, AuthUrl, AuthorizationCode, ClientId, ClientSecret, CsrfToken, EndpointNotSet,
     EndpointSet, ExtraTokenFields, HttpRequest, HttpResponse, PkceCodeChallenge, PkceCodeVerifier,
@@ -234,11 +235,12 @@ impl OidcProvider {
     }
 
     async fn userinfo(&self, url: &Url, access_token: &str) -> io::Result<Value> {
-        let request = Request::builder()
+        let request = Request::get(url.as_str())
             .header(header::AUTHORIZATION, format!("Bearer {access_token}"))
             .header(header::ACCEPT, "application/json");
+        let request = request.body(Bytes::new()).map_err(io::Error::other)?;
         let response =
-            http_client::send(&self.env, url, request.body(Bytes::new()).map_err(io::Error::other)?).await?;
+            http_client::without_redirects(&self.env).send(url, request).await.map_err(io::Error::other)?;
         if !response.status().is_success() {
             return Err(io::Error::other(format!("the server responded with {}", response.status())));
         }
@@ -280,15 +282,9 @@ impl<'c> AsyncHttpClient<'c> for OidcProvider {
     fn call(&'c self, request: HttpRequest) -> Self::Future {
         Box::pin(async move {
             let url = Url::parse(&request.uri().to_string()).map_err(io::Error::other)?;
-            Ok(http_client::send(&self.env, &url, request.map(Bytes::from)).await?.map(without_unused_fields))
+            oauth::exchange(&http_client::without_redirects(&self.env), &url, request)
+                .await
+                .map_err(io::Error::other)
         })
     }
-}
-
-/// Removes the fields of a token response that a login does not need. Providers vary their types, and `oauth2` would refuse the response.
-fn without_unused_fields(body: Bytes) -> Vec<u8> {
-    let Ok(Value::Object(mut fields)) = serde_json::from_slice(&body) else { return body.into() };
-    fields.retain(|name, _| !["expires_in", "refresh_token", "scope"].contains(&name.as_str()));
-    fields.insert("token_type".to_owned(), "bearer".into());
-    Value::Object(fields).to_string().into_bytes()
 }

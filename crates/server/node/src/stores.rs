@@ -35,7 +35,7 @@ use klamm_store_bundles::BundlingBackend;
 use klamm_store_file::{
     DataFolder, DiskSpace, FatalHandler, FileStore, FolderError, OpenError, Options, SpaceMonitor,
 };
-pub(crate) use klamm_store_object::AwsIdentity;
+pub(crate) use klamm_store_object::{AwsIdentity, AwsIdentityError};
 use klamm_store_raft::Replicas;
 pub(crate) use klamm_store_raft::Seed;
 use tokio::{sync::watch, time::timeout};

@@ -176,8 +176,7 @@ fn value_writer(
             let typed = strict_cast(values, &DataType::Binary)?.as_binary::<i32>().clone();
             Box::new(move |row, out| match is_binary {
                 true => append_bytes(out, typed.value(row)),
-                false => append_bytes(out, "\\x")
-                    .and(typed.value(row).iter().try_for_each(|byte| write!(out, "{byte:02x}").ok())),
+                false => append_bytes(out, format!("\\x{}", hex::encode(typed.value(row)))),
             })
         }
         Type::DATE => {

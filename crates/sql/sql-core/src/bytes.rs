@@ -4,18 +4,11 @@
 //! `bytea`. So does a text that would be mistaken for such an escape. [`from_text`] reverses [`to_text`], so different bytes have different
 //! texts.
 
-use std::{borrow::Cow, fmt::Write as _};
+use std::borrow::Cow;
 
 /// Converts bytes to text, with hexadecimal escaping unless they are plain UTF-8.
 pub fn to_text(bytes: &[u8]) -> Cow<'_, str> {
-    as_plain_text(bytes).map_or_else(
-        || {
-            let mut text = "\\x".to_owned();
-            bytes.iter().for_each(|byte| _ = write!(text, "{byte:02x}"));
-            text.into()
-        },
-        Cow::Borrowed,
-    )
+    as_plain_text(bytes).map_or_else(|| format!("\\x{}", hex::encode(bytes)).into(), Cow::Borrowed)
 }
 
 /// Converts the output of `to_text` back to the original bytes.
@@ -28,10 +21,7 @@ fn as_plain_text(bytes: &[u8]) -> Option<&str> {
 }
 
 fn decode_hex_escape(text: &str) -> Option<Vec<u8>> {
-    let (pairs, []) = text.strip_prefix("\\x")?.as_bytes().as_chunks::<2>() else { return None };
-    let digit = |byte: u8| char::from(byte).to_digit(16).map(|digit| digit as u8);
-    let bytes: Vec<_> =
-        pairs.iter().map(|[high, low]| Some(digit(*high)? << 4 | digit(*low)?)).collect::<Option<_>>()?;
+    let bytes = hex::decode(text.strip_prefix("\\x")?).ok()?;
     as_plain_text(&bytes).is_none().then_some(bytes)
 }
 

@@ -4,22 +4,15 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use object_store::{
-    aws::{AmazonS3Builder, AwsAuthorizer, AwsCredential, AwsCredentialProvider},
-    client::{HttpClient, HttpRequestBody},
+    aws::{AwsAuthorizer, AwsCredential, AwsCredentialProvider},
+    client::HttpRequestBody,
 };
 use tokio::sync::OnceCell;
 
 use crate::{
-    aws::{self, ProviderFactory},
-    cloud::no_retries,
-    environment::{Options, variable},
-    error::ConfigError,
-    failure::error_summary,
+    aws::Selection, environment::Options, error::ConfigError, failure::error_summary,
     http::HttpConnectionPool,
 };
-
-/// The library creates credential providers only as part of a store, which needs a bucket's name. The bucket gets no request.
-const PLACEHOLDER_BUCKET: &str = "unused";
 
 /// The AWS identity that the environment selects. Nothing is read or requested before the first call of [`Self::credentials`].
 pub struct AwsIdentity {
@@ -84,17 +77,14 @@ impl AwsIdentity {
 }
 
 fn create_provider(options: &Options) -> Result<AwsCredentialProvider, ConfigError> {
-    let (source, profile) = aws::resolve_credential_source(options)?;
+    let selection = Selection::new(options)?;
     // The region becomes part of the host name of STS, which receives secrets. So only the environment may choose it.
-    let region = variable(options, &["AWS_REGION", "AWS_DEFAULT_REGION"]);
-    let region = region.or(profile.get("region")).unwrap_or("us-east-1");
-    let bundle = variable(options, &["AWS_CA_BUNDLE"]).or(profile.get("ca_bundle"));
-    let connections = HttpConnectionPool::new(bundle, PLACEHOLDER_BUCKET, options, Arc::default())?;
-    let builder = AmazonS3Builder::new()
-        .with_bucket_name(PLACEHOLDER_BUCKET)
-        .with_region(region)
-        .with_retry(no_retries())
-        .with_http_connector(connections.clone());
-    let (options, region) = (options.clone(), region.to_owned());
-    ProviderFactory { options, region, http: HttpClient::new(connections), builder }.into_provider(source)
+    let region =
+        selection.setting(options, &["AWS_REGION", "AWS_DEFAULT_REGION"], "region").unwrap_or("us-east-1");
+    let bundle = selection.setting(options, &["AWS_CA_BUNDLE"], "ca_bundle");
+    selection.provider(
+        options,
+        region,
+        HttpConnectionPool::new(bundle, "", options, Arc::default())?.client(),
+    )
 }

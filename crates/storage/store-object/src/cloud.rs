@@ -7,7 +7,6 @@ use object_store::{
     ObjectStore, RetryConfig,
     aws::AmazonS3Builder,
     azure::{AzureConfigKey as Azure, MicrosoftAzureBuilder},
-    client::HttpClient,
     gcp::{GoogleCloudStorageBuilder, GoogleConfigKey as Gcs},
     multipart::MultipartStore,
 };
@@ -15,7 +14,7 @@ use url::Url;
 
 use crate::{
     address::{StoreUrl, is_loopback_url},
-    aws::{self, CredentialSource, ProviderFactory},
+    aws::{self, Selection},
     environment::{Options, flag, settings, variable},
     error::ConfigError,
     failure::error_summary,
@@ -63,7 +62,7 @@ const AZURE_CREDENTIAL_VARIABLES: [(&str, Azure); 10] = [
 ];
 
 /// Disables the library's retries. [`Client`](crate::client::Client) retries instead, because it knows which calls are idempotent.
-pub(crate) fn no_retries() -> RetryConfig {
+fn no_retries() -> RetryConfig {
     RetryConfig { max_retries: 0, ..RetryConfig::default() }
 }
 
@@ -73,13 +72,13 @@ pub(crate) fn open_s3(
     options: &Options,
     usage: &Arc<Usage>,
 ) -> Result<CloudStore, ConfigError> {
-    let (source, profile) = aws::resolve_credential_source(options)?;
-    let region = address.parameter("region").or(variable(options, &["AWS_REGION", "AWS_DEFAULT_REGION"]));
-    let region = region.or(profile.get("region")).unwrap_or("us-east-1");
+    let selection = Selection::new(options)?;
+    let region = selection.setting(options, &["AWS_REGION", "AWS_DEFAULT_REGION"], "region");
+    let region = address.parameter("region").or(region).unwrap_or("us-east-1");
     let endpoint = variable(options, &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]);
-    let endpoint = endpoint.or(profile.get("s3.endpoint_url")).or(profile.get("endpoint_url"));
+    let endpoint = endpoint.or_else(|| selection.profile.as_ref()?.s3_endpoint());
     let endpoint = address.endpoint(endpoint, flag(options, "AWS_ALLOW_HTTP")?)?;
-    let bundle = variable(options, &["AWS_CA_BUNDLE"]).or(profile.get("ca_bundle"));
+    let bundle = selection.setting(options, &["AWS_CA_BUNDLE"], "ca_bundle");
     let connections = HttpConnectionPool::new(bundle, &address.bucket, options, Arc::clone(usage))?;
     // AWS expects the bucket in the host name. Other S3-compatible stores seldom have a DNS name for each bucket.
     let path_style = address
@@ -104,13 +103,9 @@ pub(crate) fn open_s3(
         .with_retry(no_retries())
         .with_http_connector(connections.clone());
     let builder = aws::uploads::configure(builder, address, options)?;
-    let has_credentials = !matches!(source, CredentialSource::Instance);
-    let (options, region, http) = (options.clone(), region.to_owned(), HttpClient::new(connections));
-    let provider =
-        ProviderFactory { options, region, http, builder: builder.clone() }.into_provider(source)?;
-    let store = builder.with_credentials(provider).build();
+    let store = builder.with_credentials(selection.provider(options, region, connections.client())?).build();
     let store = store.map_err(|error| ConfigError::S3Library(error_summary(&error)))?;
-    Ok(CloudStore { can_fill_up, ..CloudStore::new(store, has_credentials) })
+    Ok(CloudStore { can_fill_up, ..CloudStore::new(store, !selection.is_instance()) })
 }
 
 /// Opens `gs://bucket/prefix`.

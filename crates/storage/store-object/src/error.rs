@@ -36,31 +36,23 @@ fn list_or_none(names: &[&str]) -> String {
     if names.is_empty() { "none".to_owned() } else { names.join(", ") }
 }
 
-/// Why an AWS profile can't supply credentials. A variant's only field is the profile's name.
+/// Why an AWS profile can't supply credentials.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ProfileError {
-    #[error("{}, line {line}: expected [section] or key = value", .path.display())]
-    Syntax { path: PathBuf, line: usize },
+    #[error("AWS's profiles can't be parsed: {}", klamm_http_client::causes(.0).last().map(ToString::to_string).unwrap_or_default().replace('\n', ""))]
+    Syntax(#[from] aws_config::profile::ProfileFileLoadError),
     #[error("{variable}: {} can't be read: {error}", .path.display())]
     Unreadable { variable: &'static str, path: PathBuf, error: io::Error },
     #[error("there is no AWS profile {name} in [{}]: correct the name, or set AWS_CONFIG_FILE", .files.join(", "))]
     NotFound { name: String, files: Vec<String> },
     #[error(
-        "the AWS profile {name} needs {needs}: use another profile with `credential_process = aws configure export-credentials --profile {name}`"
+        "the AWS profile {0} needs an interactive login: use another profile with `credential_process = aws configure export-credentials --profile {0}`"
     )]
-    Interactive { name: String, needs: &'static str },
-    #[error(
-        "the AWS profile {0} is in a cycle of source_profile: end the chain with a profile that has credentials"
-    )]
-    Cycle(String),
-    #[error(
-        "the AWS profile {0} needs either a source_profile with credentials, or the credential_source Ec2InstanceMetadata or EcsContainer"
-    )]
-    RoleWithoutSource(String),
+    Interactive(String),
+    #[error("a login by SSO is used only if AWS_PROFILE names its profile")]
+    UnnamedSso,
     #[error("the AWS profile {0} needs both aws_access_key_id and aws_secret_access_key")]
     IncompleteKeys(String),
-    #[error("the AWS profile {0} has an unclosed quote in credential_process")]
-    UnclosedQuote(String),
 }
 
 /// Why a store can't be opened with its URL and environment.
@@ -80,10 +72,6 @@ pub(crate) enum ConfigError {
         "there are no credentials, and AWS_EC2_METADATA_DISABLED is true: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE"
     )]
     NoCredentials,
-    #[error("AWS_ENDPOINT_URL_STS must be a URL")]
-    InvalidStsEndpoint,
-    #[error("AWS_CONTAINER_CREDENTIALS_FULL_URI must be the URL of the container's credentials")]
-    InvalidContainerUri,
     #[error("the region name is invalid: correct AWS_REGION")]
     InvalidRegion,
     #[error("the bucket name can't be part of the endpoint's host name: use path_style=true")]
@@ -99,7 +87,9 @@ pub(crate) enum ConfigError {
     #[error("AWS_CA_BUNDLE: there is no certificate in {file}")]
     EmptyCaBundle { file: String },
     #[error(transparent)]
-    Tls(#[from] rustls::Error),
+    Tls(#[from] klamm_tls::BadPem),
+    #[error(transparent)]
+    Http(#[from] reqwest::Error),
     #[error(
         "the storage account is not known: set AZURE_STORAGE_ACCOUNT_NAME, or add account=NAME to the store's URL"
     )]

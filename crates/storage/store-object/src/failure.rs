@@ -1,7 +1,7 @@
 //! Interprets an object store's errors: whether to retry, a one-line summary, and advice on what to change.
 //! Invariant: a summary contains no URL, no header, and only the code and message of a response, so it can't leak a secret.
 
-use std::{error::Error as StdError, fmt, io};
+use std::{error::Error as StdError, fmt};
 
 use http::StatusCode;
 use klamm_store::{ConnectError, DriverError};
@@ -160,7 +160,7 @@ pub(crate) fn reclassify_conflict(error: Error) -> Error {
 }
 
 /// Returns the part of `text` between the first `before` and the next `after`.
-pub(crate) fn substring_between<'a>(text: &'a str, before: &str, after: &str) -> Option<&'a str> {
+fn substring_between<'a>(text: &'a str, before: &str, after: &str) -> Option<&'a str> {
     Some(text.split_once(before)?.1.split_once(after)?.0)
 }
 
@@ -241,14 +241,6 @@ pub(crate) fn refused(error: &Error) -> bool {
     ) || is_bucket_missing(error)
 }
 
-/// Returns whether the error is an untrusted server certificate. The TLS error may be wrapped in one or two `io::Error`s.
-fn is_untrusted_certificate(cause: &(dyn StdError + 'static)) -> bool {
-    match cause.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
-        Some(inner) => is_untrusted_certificate(inner),
-        None => matches!(cause.downcast_ref(), Some(rustls::Error::InvalidCertificate(_))),
-    }
-}
-
 /// Converts a failure of the initial connection check into an error that tells the user what to change.
 pub(crate) fn advice(failure: &Failure) -> ConnectError {
     let Some(error) = &failure.error else {
@@ -261,7 +253,7 @@ pub(crate) fn advice(failure: &Failure) -> ConnectError {
             None => "the bucket is in another region: set AWS_REGION".to_owned(),
         });
     }
-    if is_untrusted_certificate(cause) {
+    if cause.downcast_ref().is_some_and(klamm_http_client::Error::is_untrusted_certificate) {
         let hint = "its certificate is not trusted: name its CA file in SSL_CERT_FILE or AWS_CA_BUNDLE";
         return ConnectError::Refused(hint.to_owned());
     }

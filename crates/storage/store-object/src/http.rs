@@ -1,20 +1,14 @@
-//! The HTTP client of the cloud stores. It uses HTTP/1.1 and rustls, with one connection pool for each backend.
+//! Connects `object_store` to the HTTP client, with one connection pool for each backend.
 //! Invariant: every request to the store's bucket goes through this client and is counted. Requests for credentials are not counted.
 
 use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use http::{HeaderValue, Method, Request as Http, header};
+use http::{Method, Request as Http, Response, header};
 use http_body_util::BodyExt as _;
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::{
-    client::legacy::{
-        Client,
-        connect::{HttpConnector as Tcp, capture_connection},
-    },
-    rt::{TokioExecutor, TokioTimer},
-};
+use klamm_http_client::{Body, ProxySettings};
 use klamm_store::{Request, Usage};
+use klamm_tls::{Connector, Trust};
 use object_store::{
     ClientOptions,
     client::{
@@ -22,28 +16,21 @@ use object_store::{
         HttpService,
     },
 };
-use rustls::{ClientConfig, RootCertStore, crypto::ring};
-use rustls_native_certs::{load_certs_from_paths, load_native_certs};
+use parking_lot::RwLock;
 
-use crate::{
-    environment::Options,
-    error::ConfigError,
-    overlap::{Overlap, RequestBody},
-    paging,
-    proxy::ProxyConnector,
-};
+use crate::{environment::Options, error::ConfigError, overlap::Overlap, paging};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long an idle connection stays in the pool. Stores close idle connections, and a request on a closed one fails.
-const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 const TCP_KEEPALIVE_IDLE_TIME: Duration = Duration::from_secs(30);
 /// The response header in which S3 names the bucket's region, if the request went to another region.
 const BUCKET_REGION_HEADER: &str = "x-amz-bucket-region";
 
 /// The HTTP connection pool of one store. It counts the requests to the bucket in `usage`.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub(crate) struct HttpConnectionPool {
-    client: Client<HttpsConnector<ProxyConnector>, RequestBody>,
+    tls: Connector,
+    proxies: ProxySettings,
+    client: Arc<RwLock<reqwest::Client>>,
     usage: Arc<Usage>,
     bucket: Arc<str>,
 }
@@ -64,43 +51,38 @@ impl HttpConnectionPool {
         options: &Options,
         usage: Arc<Usage>,
     ) -> Result<Self, ConfigError> {
-        let mut tcp = Tcp::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        tcp.set_keepalive(Some(TCP_KEEPALIVE_IDLE_TIME));
-        #[expect(deprecated, reason = "the other provider is C that takes minutes to build")]
-        let crypto = ring::default_provider();
-        let tls = ClientConfig::builder_with_provider(Arc::new(crypto))
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(root_certificates(ca_bundle)?)
-            .with_no_client_auth();
-        let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(tls)
-            .https_or_http()
-            .enable_http1()
-            .wrap_connector(ProxyConnector::new(tcp, options));
-        let client = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(POOL_IDLE_TIMEOUT)
-            .build(connector);
-        Ok(Self { client, usage, bucket: bucket.into() })
+        let tls = match ca_bundle {
+            None => Connector::new(Trust::System, None)?,
+            Some(file) => {
+                let unusable = || ConfigError::EmptyCaBundle { file: file.to_owned() };
+                let pem = klamm_env::read_config_file(file.as_ref()).map_err(|_| unusable())?;
+                Connector::new(Trust::Only(pem.as_bytes()), None).map_err(|_| unusable())?
+            }
+        };
+        // A forwarding proxy may cache responses, and would ask the metadata service of its own machine.
+        let proxies = ProxySettings {
+            http: String::new(),
+            ..ProxySettings::from_variables(|name| options.get(name).cloned())
+        };
+        let client = Arc::new(RwLock::new(build_client(&tls, &proxies)?));
+        Ok(Self { tls, proxies, client, usage, bucket: bucket.into() })
+    }
+
+    /// The client, for requests that are not counted.
+    pub(crate) fn client(&self) -> reqwest::Client {
+        self.client.read().clone()
     }
 }
 
-fn root_certificates(file: Option<&str>) -> Result<RootCertStore, ConfigError> {
-    let found = match file {
-        Some(file) => load_certs_from_paths(Some(file.as_ref()), None),
-        // Reads SSL_CERT_FILE and SSL_CERT_DIR, or else the system's default locations.
-        None => load_native_certs(),
-    };
-    let mut roots = RootCertStore::empty();
-    let (added, _) = roots.add_parsable_certificates(found.certs);
-    match file {
-        Some(file) if added == 0 => Err(ConfigError::EmptyCaBundle { file: file.to_owned() }),
-        // A machine without root certificates is not an error: plain HTTP still works.
-        _ => Ok(roots),
+impl std::fmt::Debug for HttpConnectionPool {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("HttpConnectionPool").field("bucket", &self.bucket).finish_non_exhaustive()
     }
+}
+
+fn build_client(tls: &Connector, proxies: &ProxySettings) -> reqwest::Result<reqwest::Client> {
+    let builder = klamm_http_client::builder(tls, proxies.clone());
+    builder.connect_timeout(CONNECT_TIMEOUT).tcp_keepalive(TCP_KEEPALIVE_IDLE_TIME).build()
 }
 
 /// Classifies a request to `bucket` for the usage counters. Returns None if the request is not for that bucket.
@@ -130,9 +112,9 @@ fn kind<B>(request: &Http<B>, bucket: &str) -> Option<Request> {
     })
 }
 
-fn error(error: hyper_util::client::legacy::Error) -> HttpError {
+fn error(error: reqwest::Error) -> HttpError {
     let kind = if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Unknown };
-    HttpError::new(kind, error)
+    HttpError::new(kind, klamm_http_client::Error::from(error))
 }
 
 #[async_trait]
@@ -143,15 +125,13 @@ impl HttpService for HttpConnectionPool {
             self.usage.add_request(kind);
             self.usage.add_bytes(kind, request.body().content_length() as u64);
         }
-        let agent = HeaderValue::from_static(concat!("klamm/", env!("CARGO_PKG_VERSION")));
-        request.headers_mut().insert(header::USER_AGENT, agent);
         let overlap = request.extensions_mut().remove::<Overlap>();
-        let mut request = request.map(|body| match &overlap {
+        let request = request.map(|body| match &overlap {
             Some(overlap) => overlap.withhold(body),
-            None => body.boxed_unsync(),
+            None => Body::wrap(body),
         });
-        let connection = capture_connection(&mut request);
-        let (head, body) = self.client.request(request).await.map_err(error)?.into_parts();
+        let response = self.client().execute(request.try_into().map_err(error)?).await.map_err(error)?;
+        let (head, body) = Response::from(response).into_parts();
         if head.status.is_success() {
             paging::note_response();
         }
@@ -159,10 +139,11 @@ impl HttpService for HttpConnectionPool {
             overlap.record_response(&head.headers);
         }
         // MinIO closes the connection after this response without announcing it, so the next put on it would have an unknown outcome.
+        // The library can discard only the whole pool.
         if head.status == http::StatusCode::PRECONDITION_FAILED
-            && let Some(connection) = &*connection.connection_metadata()
+            && head.headers.get(header::SERVER).is_some_and(|server| server.as_bytes().starts_with(b"MinIO"))
         {
-            connection.poison();
+            *self.client.write() = build_client(&self.tls, &self.proxies).map_err(error)?;
         }
         if head.status.is_redirection() && head.status != http::StatusCode::NOT_MODIFIED {
             let region = head.headers.get(BUCKET_REGION_HEADER).and_then(|region| region.to_str().ok());
@@ -172,8 +153,11 @@ impl HttpService for HttpConnectionPool {
             ));
         }
         let usage = Arc::clone(&self.usage);
-        let body =
-            body.map_err(|error| HttpError::new(HttpErrorKind::Interrupted, error)).map_frame(move |frame| {
+        let body = body
+            .map_err(|error| {
+                HttpError::new(HttpErrorKind::Interrupted, klamm_http_client::Error::from(error))
+            })
+            .map_frame(move |frame| {
                 if let (Some(kind), Some(data)) = (kind, frame.data_ref()) {
                     usage.add_bytes(kind, data.len() as u64);
                 }

@@ -49,7 +49,6 @@ mod overlap;
 mod paging;
 mod parts;
 mod probes;
-mod proxy;
 mod refresh;
 mod reserve;
 mod rotation;

@@ -5,15 +5,12 @@
 
 use std::sync::{Arc, OnceLock};
 
-use bytes::Bytes;
 use futures_util::FutureExt as _;
 use http::{HeaderMap, header};
-use http_body_util::{BodyExt as _, BodyStream, StreamBody, combinators::UnsyncBoxBody};
-use object_store::client::{HttpError, HttpRequestBody};
+use http_body_util::{BodyStream, StreamBody};
+use klamm_http_client::Body;
+use object_store::client::HttpRequestBody;
 use tokio::sync::watch;
-
-/// The body of a request to a store.
-pub(crate) type RequestBody = UnsyncBoxBody<Bytes, HttpError>;
 
 /// The state that a group of overlapping puts shares.
 #[derive(Clone, Default)]
@@ -26,14 +23,14 @@ pub(crate) struct Overlap {
 
 impl Overlap {
     /// Withholds a body until [`Self::release`], or until all clones are dropped. The request needs a `Content-Length` header.
-    pub(crate) fn withhold(&self, body: HttpRequestBody) -> RequestBody {
+    pub(crate) fn withhold(&self, body: HttpRequestBody) -> Body {
         let (started, mut is_released) = (self.started.clone(), self.is_released.subscribe());
         let frames = async move {
             started.send_modify(|count| *count += 1);
             let _ = is_released.wait_for(|is_released| *is_released).await;
             BodyStream::new(body)
         };
-        StreamBody::new(frames.flatten_stream()).boxed_unsync()
+        Body::wrap(StreamBody::new(frames.flatten_stream()))
     }
 
     /// Waits until `count` puts are sending their headers.

@@ -39,11 +39,8 @@ impl FromStr for EncryptionKey {
 
     fn from_str(text: &str) -> Result<Self, InvalidEncryptionKey> {
         let text = text.trim();
-        let digits: Option<Vec<u32>> = text.chars().map(|digit| digit.to_digit(16)).collect();
-        let bytes = match digits.filter(|digits| digits.len() == 2 * KEY_BYTES) {
-            Some(digits) => digits.chunks(2).map(|pair| (pair[0] * 16 + pair[1]) as u8).collect(),
-            None => STANDARD.decode(text).map_err(|_| InvalidEncryptionKey)?,
-        };
+        let bytes = hex::decode(text).ok().filter(|bytes| bytes.len() == KEY_BYTES);
+        let bytes = bytes.or_else(|| STANDARD.decode(text).ok()).ok_or(InvalidEncryptionKey)?;
         let secret = <[u8; KEY_BYTES]>::try_from(bytes).map_err(|_| InvalidEncryptionKey)?;
         let pseudorandom = Salt::new(HKDF_SHA256, &[]).extract(&secret);
         let hmac_key = pseudorandom

@@ -143,8 +143,7 @@ pub(crate) enum ManifestError {
 
 /// Returns the archive's folder for the parts of a partition.
 pub(crate) fn log_folder(cluster: &str, partition: &PartitionKey) -> String {
-    let topic: Vec<String> = partition.topic_id.iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("parts/{cluster}/{}/{}", topic.concat(), partition.index)
+    format!("parts/{cluster}/{}/{}", hex::encode(&partition.topic_id), partition.index)
 }
 
 /// Returns the archive's folder for the parts of a SQL table. `path` is the table's folder or one of its files.

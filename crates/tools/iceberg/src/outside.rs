@@ -12,7 +12,10 @@ use std::{collections::BTreeMap, time::Duration};
 use bytes::Bytes;
 use klamm_api::iceberg::Namespace;
 use klamm_env::Env;
-use klamm_http_client::{Client, Method, Options, ProxySettings, Request, StatusCode, header};
+use klamm_http_client::{
+    Client, Method, Options, Request, StatusCode, header,
+    oauth::{ClientCredentials, Grant, SecretPlacement},
+};
 use klamm_store_object::AwsIdentity;
 use serde_json::Value;
 use tokio::{
@@ -21,7 +24,7 @@ use tokio::{
 };
 use url::{Url, form_urlencoded};
 
-use self::login::{ClientCredentials, Login};
+use self::login::Login;
 pub(crate) use self::{
     diff::may_have_lost_files,
     tables::{Identifier, Updated, Wanted, other_manifest_lists},
@@ -143,16 +146,14 @@ impl OutsideCatalog {
                 let default_url = format!("{}/v1/oauth/tokens", settings.url.trim_end_matches('/'));
                 let endpoint =
                     parse_url("iceberg.catalog.token.url", or_default(&settings.token_url, &default_url))?;
-                let scope = or_default(&settings.scope, "catalog");
-                Login::OAuth(Box::new(ClientCredentials::new(env, endpoint, id, secret, scope)))
+                let (id, secret) = (id.to_owned(), secret.to_owned());
+                let scope = Some(or_default(&settings.scope, "catalog").to_owned());
+                let grant = Grant { endpoint, id, secret, scope, placement: SecretPlacement::Form };
+                Login::OAuth(Box::new(ClientCredentials::new(env, grant)))
             }
             (false, false) => return Err(InvalidCatalog::TwoLogins),
         };
-        let options = Options {
-            proxies: ProxySettings::from_env(),
-            response_bytes_max: RESPONSE_BYTES_MAX,
-            ..Options::default()
-        };
+        let options = Options { response_bytes_max: RESPONSE_BYTES_MAX, ..Options::default() };
         Ok(Self {
             env: env.clone(),
             client: Client::new(env, options),
@@ -219,7 +220,7 @@ impl OutsideCatalog {
         wants_credentials: bool,
     ) -> Result<Value, PublishError> {
         let mut request = build_request(path, body, wants_credentials)?;
-        let secret = self.login.authorize(&self.client, &self.url, &mut request).await?;
+        let secret = self.login.authorize(&self.url, &mut request).await?;
         let response = self.client.send(&self.url, request).await?;
         let status = response.status();
         let body: Option<Value> = serde_json::from_slice(response.body()).ok();

@@ -95,7 +95,7 @@ async fn log_in(
             let exchange = SaslExchange { connection, error_context, wait_max };
             exchange.authenticate_with_password(login, env.entropy.bytes16()).await?
         }
-        Credentials::Token(TokenSource { issuer: Issuer::Kerberos(initiator, check), .. }) => {
+        Credentials::Token(TokenSource { issuer: Issuer::Kerberos(initiator), check, .. }) => {
             let error_context = format!("logging in at {} with Kerberos", connection.address);
             check(&connection.address).map_err(|error| Error::Other(format!("{error_context}: {error}")))?;
             let exchange = SaslExchange { connection, error_context, wait_max };

@@ -1,4 +1,4 @@
-//! Scripted servers and proxies on loopback, and a network that reaches nothing else.
+//! Scripted servers and proxies on loopback.
 
 use std::{
     io,
@@ -8,37 +8,15 @@ use std::{
     },
 };
 
-use async_trait::async_trait;
-use klamm_env::{Connection, Env, Listener, Net, OsNet};
+use klamm_env::{Connection, Listener, Net as _, OsNet};
 use klamm_tls::{Acceptor, ClientAuth, Connector, Identity, Trust};
 use parking_lot::Mutex;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
 use url::Url;
 
-/// The name of every server. It is not a loopback name, so proxies apply to it.
+/// The name by which a proxy reaches a server. No test resolves it.
 pub(crate) const HOST: &str = "server.test";
-
-/// Resolves [`HOST`] to loopback, and refuses all other hosts but `127.0.0.1`.
-struct Loopback;
-
-#[async_trait]
-impl Net for Loopback {
-    async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
-        OsNet.listen(address).await
-    }
-
-    async fn connect(&self, address: &str) -> io::Result<Box<dyn Connection>> {
-        match address.rsplit_once(':') {
-            Some((HOST | "127.0.0.1", port)) => OsNet.connect(&format!("127.0.0.1:{port}")).await,
-            _ => Err(io::ErrorKind::ConnectionRefused.into()),
-        }
-    }
-}
-
-pub(crate) fn env() -> Env {
-    Env { net: Arc::new(Loopback), ..Env::os() }
-}
 
 /// A server's reaction to one request.
 pub(crate) enum Step {
@@ -70,13 +48,13 @@ pub(crate) struct Server {
 
 impl Server {
     pub(crate) async fn plain(script: Vec<Step>) -> Self {
-        Self::start(Loopback.listen("127.0.0.1:0").await.unwrap(), "http", script)
+        Self::start(OsNet.listen("127.0.0.1:0").await.unwrap(), "http", script)
     }
 
     /// A server with a certificate for [`HOST`] from a new CA, and a connector that trusts only that CA.
     pub(crate) async fn tls(script: Vec<Step>) -> (Self, Connector) {
         let (acceptor, connector) = certificates();
-        let listener = Arc::new(acceptor).secure(Loopback.listen("127.0.0.1:0").await.unwrap());
+        let listener = Arc::new(acceptor).secure(OsNet.listen("127.0.0.1:0").await.unwrap());
         (Self::start(listener, "https", script), connector)
     }
 
@@ -98,7 +76,7 @@ impl Server {
     }
 
     pub(crate) fn url(&self) -> Url {
-        Url::parse(&format!("{}://{HOST}:{}", self.scheme, self.port)).unwrap()
+        Url::parse(&format!("{}://127.0.0.1:{}", self.scheme, self.port)).unwrap()
     }
 
     /// The head and the body of each request so far.
@@ -116,7 +94,7 @@ pub(crate) fn certificates() -> (Acceptor, Connector) {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
-    let mut params = CertificateParams::new(vec![HOST.to_owned()]).unwrap();
+    let mut params = CertificateParams::new(vec![HOST.to_owned(), "127.0.0.1".to_owned()]).unwrap();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, HOST);
     let key = KeyPair::generate().unwrap();
@@ -139,7 +117,7 @@ async fn serve(mut stream: Box<dyn Connection>, state: Arc<State>) -> io::Result
             }
             Some(Step::Close) => return Ok(()),
             Some(Step::Tunnel(port)) => {
-                let mut upstream = Loopback.connect(&format!("127.0.0.1:{port}")).await?;
+                let mut upstream = OsNet.connect(&format!("127.0.0.1:{port}")).await?;
                 stream.write_all(b"HTTP/1.1 200 Connection established\r\n\r\n").await?;
                 return copy_bidirectional(&mut stream, &mut upstream).await.map(drop);
             }

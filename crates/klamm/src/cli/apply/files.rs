@@ -8,7 +8,7 @@ use std::{
 use klamm::Env;
 use klamm_apply::{Problem, Resources};
 
-use crate::cli::{CliError, schema::file::SchemaFile, text};
+use crate::cli::{CliError, schema::file::SchemaFile};
 
 const FILE_BYTES_MAX: u64 = 64 << 20;
 /// This depth ends a loop of symbolic links.
@@ -67,8 +67,8 @@ async fn read_text(env: &Env, path: &Path) -> Result<(String, String), CliError>
         return Err(too_large());
     }
     let name = if is_stdin { STANDARD_INPUT.to_owned() } else { path.display().to_string() };
-    let text = text::decode(&bytes)
-        .map_err(|cause| CliError::failed(format!("{name} {cause}; save it as UTF-8")))?;
+    let text =
+        klamm_text_files::decode(&bytes).map_err(|cause| CliError::failed(format!("{name} {cause}")))?;
     Ok((name, text))
 }
 

@@ -43,7 +43,7 @@ pub(super) async fn resolve(
         let value = match disk.read_input(&path).await {
             Ok(_) if name.ends_with("FILENAME") => path.display().to_string(),
             Ok(password) => {
-                let password = crate::cli::text::without_mark(password)
+                let password = klamm_text_files::without_mark(password)
                     .map_err(|cause| ConfigError::unreadable(Path::new(name), format!("its file {cause}")))?;
                 escape_non_ascii(&String::from_utf8_lossy(&password))
             }

@@ -252,7 +252,7 @@ async fn read(env: &Env, file: Option<&Path>) -> Result<Option<String>, CliError
     let Some(file) = file else { return Ok(None) };
     let bytes = env.disk.read_input(file).await;
     let bytes = bytes.map_err(|error| CliError::failed(format!("can't read {}: {error}", file.display())))?;
-    match text::decode(&bytes) {
+    match klamm_text_files::decode(&bytes) {
         Ok(text) if text.trim().is_empty() => Err(CliError::failed(format!("{} is empty", file.display()))),
         Ok(text) => Ok(Some(text)),
         Err(cause) => Err(CliError::failed(format!("{} {cause}", file.display()))),

@@ -4,7 +4,7 @@
 //! without the mark. `--encoding binary`, or a delimiter that is not text, turns this off.
 
 use bytes::Bytes;
-use klamm_text_files::{Encoding, EncodingError, Transcoder, describe_file_format, detect_utf16};
+use klamm_text_files::{Encoding, EncodingError, Transcoder, describe_file_format};
 
 use super::{
     input::InputEncoding,
@@ -50,12 +50,11 @@ impl<'a> LineReader<'a> {
         let has_text_delimiter = str::from_utf8(&settings.delimiter).is_ok_and(|text| !text.contains('\0'));
         let is_binary =
             settings.input.encoding.map_or(!has_text_delimiter, |encoding| encoding == InputEncoding::Binary);
-        let detected = if is_binary { Ok(None) } else { detect_encoding(name, start, settings) };
+        let detected = if is_binary { Ok(None) } else { declared_encoding(name, start, settings) };
         let encoding = detected.as_ref().ok().copied().flatten();
-        let mut transcoder = encoding
+        let transcoder = encoding
             .filter(|encoding| encoding.name() != "UTF-8")
             .map(|encoding| Transcoder::new(Some(encoding)));
-        transcoder.iter_mut().for_each(Transcoder::decide_early);
         Self {
             settings,
             splitter: DelimiterSplitter::new(settings.delimiter.clone(), LINE_BYTES_MAX),
@@ -154,36 +153,40 @@ fn is_binary_file(name: &str, start: &[u8]) -> bool {
     (name != STANDARD_INPUT || start.len() >= PIPED_FILE_BYTES_MIN)
         && start.contains(&b'\n')
         && str::from_utf8(start).is_err_and(|error| error.error_len().is_some())
-        && detect_utf16(start).is_none()
         && controls.count() > CONTROL_KINDS_MAX
 }
 
 /// Returns the encoding of an input that begins with `start`, or `None` if nothing says that it is text.
-fn detect_encoding(
+fn declared_encoding(
     name: &str,
     start: &[u8],
     settings: &ReadSettings,
 ) -> Result<Option<&'static Encoding>, InputProblem> {
-    let unknown = || is_binary_file(name, start).then_some("in an unknown binary format");
-    if let Some(description) = describe_file_format(start).or_else(unknown) {
-        return Err(InputProblem::Encoding(EncodingError::NotText { description }));
-    }
-    let (marked, specified) =
+    let (marked, named) =
         (Encoding::for_bom(start).map(|(marked, _)| marked), settings.input.text_encoding());
-    match (marked.or(specified), detect_utf16(start)) {
-        (Some(encoding), Some(_)) if specified.is_none() && !settings.format.has_json() => {
+    if let Some(description) = describe_file_format(start) {
+        return Err(InputProblem::OtherFormat(description));
+    }
+    match marked.or(named) {
+        Some(encoding) if named.is_none() && encoding.name() != "UTF-8" && !settings.format.has_json() => {
             settings.reporter.hint(format_args!(
                 "{name} is UTF-16, and is sent as UTF-8; --encoding binary keeps every byte"
             ));
-            Ok(Some(encoding))
         }
-        (None, utf16) if settings.format.has_json() => Ok(utf16),
-        // Binary data can look the same, so neither reading is safe. Splitting at the line feed's byte would halve characters.
-        (None, Some(utf16))
-            if start.as_chunks::<2>().0.iter().any(|unit| matches!(unit, [b'\n', 0] | [0, b'\n'])) =>
-        {
-            Err(InputProblem::UnmarkedUtf16(utf16.name()))
+        None if has_wide_line_feed(start) => return Err(InputProblem::Encoding(EncodingError::Zero)),
+        None if is_binary_file(name, start) => {
+            return Err(InputProblem::OtherFormat("in an unknown binary format"));
         }
-        (encoding, _) => Ok(encoding),
+        _ => {}
     }
+    Ok(marked.or(named))
+}
+
+/// Returns true if splitting at the line feed's byte may halve the characters of UTF-16: that byte has a zero beside it, like many others.
+fn has_wide_line_feed(start: &[u8]) -> bool {
+    let units = start[..start.len().min(SNIFFED_BYTES)].as_chunks::<2>().0;
+    [*b"\n\0", *b"\0\n"].iter().any(|feed| {
+        let is_alike = |unit: &&[u8; 2]| unit.map(|byte| byte == 0) == feed.map(|byte| byte == 0);
+        units.contains(feed) && units.iter().filter(is_alike).count() * 2 > units.len()
+    })
 }

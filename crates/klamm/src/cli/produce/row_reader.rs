@@ -79,13 +79,13 @@ impl<'a> RowReader<'a> {
         let pushed = match event {
             _ if self.error.is_some() => return,
             InputEvent::Bytes(bytes) => self.splitter.push(Some(bytes)),
-            InputEvent::Pause => self.splitter.flush(),
+            InputEvent::Pause => return self.splitter.flush(),
             InputEvent::End => self.splitter.push(None),
         };
         self.is_at_end = matches!(event, InputEvent::End);
         if let Err(error) = pushed {
             // The records before the invalid bytes are still sent.
-            let _ = self.splitter.flush();
+            self.splitter.flush();
             self.error = Some(error);
         }
     }
@@ -188,7 +188,6 @@ impl<'a> RowReader<'a> {
             let message = match notice {
                 Notice::SeveralDelimiters(chosen) => return Err(InputProblem::SeveralSeparators(chosen)),
                 Notice::OneColumn => return Err(InputProblem::OneColumn),
-                Notice::Windows1252 => "it is not UTF-8, and is read as Windows-1252; --encoding names another".to_owned(),
                 Notice::TitleRows { count, example } => {
                     format!("skipped {}, from \"{example}\" on; --skip-lines sets their number", plural(count, "title row"))
                 }

@@ -73,12 +73,12 @@ pub(super) enum InputProblem {
     Totals,
     #[error("{0}{remedy}", remedy = split_remedy(.0))]
     Split(SplitProblem),
-    #[error("{0}; --encoding NAME names another encoding, and --encoding binary keeps every byte")]
-    Encoding(EncodingError),
     #[error(
-        "the input looks like {0} without a byte order mark; pass --encoding {0}, or --encoding binary to keep every byte"
+        "the input {0}; --encoding NAME names its encoding, such as utf-16le, and --encoding binary keeps every byte"
     )]
-    UnmarkedUtf16(&'static str),
+    Encoding(EncodingError),
+    #[error("the file is {0}; --encoding binary keeps every byte")]
+    OtherFormat(&'static str),
     #[error("not JSON: the input starts with \"{0}\"; expected an object or an array")]
     NotJson(String),
     #[error("several separators fit the first rows; name one, such as --separator '{0}'")]
@@ -105,8 +105,8 @@ pub(super) enum InputProblem {
 
 fn split_remedy(problem: &SplitProblem) -> String {
     match problem {
-        SplitProblem::Encoding(EncodingError::Malformed { .. }) => {
-            "; name the encoding, such as --encoding windows-1252".to_owned()
+        SplitProblem::Encoding(_) => {
+            "; name the encoding, such as --encoding windows-1252 or --encoding utf-16le".to_owned()
         }
         SplitProblem::Quote(_) => format!("; {QUOTE_REMEDY}"),
         _ => String::new(),

@@ -11,7 +11,7 @@ use klamm_env::OpenMode;
 use klamm_registry_client::{Definition, Reference};
 use klamm_schema::SchemaType;
 
-use crate::cli::{CliError, InvalidValue, text};
+use crate::cli::{CliError, InvalidValue};
 
 /// The size limit of a schema file. No registry accepts more, and a data file given by mistake is rejected before it fills the memory.
 const FILE_BYTES_MAX: usize = 8 << 20;
@@ -71,8 +71,8 @@ impl SchemaFile {
                 "{name} has more than {FILE_BYTES_MAX} bytes, which is too large for a schema"
             )));
         }
-        let text = text::decode(&bytes)
-            .map_err(|cause| CliError::failed(format!("{name} {cause}; save it as UTF-8")))?;
+        let text =
+            klamm_text_files::decode(&bytes).map_err(|cause| CliError::failed(format!("{name} {cause}")))?;
         if text.trim().is_empty() {
             return Err(CliError::failed(format!("{name} is empty")));
         }

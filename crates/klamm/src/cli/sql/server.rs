@@ -4,9 +4,10 @@ use std::io::Write;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
+use http_body_util::BodyExt as _;
 use klamm::Env;
 use klamm_client::{Options, TokenSource};
-use klamm_http_client::{self as http, Body, Client, ProxySettings, Request, Response, header};
+use klamm_http_client::{self as http, Body, Client, Request, Response, header};
 use klamm_sql::{ResultFormat, Statement};
 use serde_json::{Value, json};
 use url::{Host, Url};
@@ -73,7 +74,6 @@ impl Server {
     ) -> Result<Vec<String>, CliError> {
         let options = http::Options {
             tls: self.options.tls.clone(),
-            proxies: ProxySettings::from_env(),
             response_bytes_max: ERROR_BODY_BYTES_MAX,
             ..http::Options::default()
         };
@@ -81,7 +81,7 @@ impl Server {
         let request = self.request(statement, format).await?;
         let response = client.stream(&self.url, request).await.map_err(|error| self.failure(error))?;
         if !response.status().is_success() {
-            return Err(self.error_response(response).await);
+            return Err(self.error_response(&client, response).await);
         }
         // Prefer the trailer, because the header may have fewer warnings. The header is the fallback if a proxy drops the trailer.
         let mut warnings = response.headers().get(WARNINGS_HEADER).cloned();
@@ -89,7 +89,9 @@ impl Server {
         let mut tail = Vec::new();
         let failure =
             |error, tail: &[u8]| late_reason(tail).map_or_else(|| self.failure(error), CliError::failed);
-        while let Some(frame) = body.next_frame().await.map_err(|error| failure(error, &tail))? {
+        while let Some(frame) =
+            body.frame().await.transpose().map_err(|error| failure(error.into(), &tail))?
+        {
             let data = frame.data_ref().map_or(&[][..], |data| data);
             out.write_all(data)?;
             tail.extend(&data[data.len().saturating_sub(REASON_BYTES_MAX)..]);
@@ -121,9 +123,9 @@ impl Server {
     }
 
     /// Reads the message of a response whose status is not a success.
-    async fn error_response(&self, response: Response<Body>) -> CliError {
+    async fn error_response(&self, client: &Client, response: Response<Body>) -> CliError {
         let status = response.status();
-        let body: Value = match response.into_body().read_to_end().await {
+        let body: Value = match client.read_to_end(response.into_body()).await {
             Ok(body) => serde_json::from_slice(&body).unwrap_or_default(),
             Err(error) => return self.failure(error),
         };
@@ -139,12 +141,10 @@ impl Server {
     fn failure(&self, error: http::Error) -> CliError {
         let url = &self.url;
         CliError::failed(match error {
-            http::Error::Connect(_) | http::Error::TlsHandshake(_) => {
+            _ if error.is_connect() => {
                 format!("can't reach {url}: {error}; --server takes the address of the broker's --http")
             }
-            http::Error::ProxyConnect { .. } | http::Error::ProxyRefused { .. } => {
-                format!("can't reach {url}: {error}")
-            }
+            http::Error::Status(_) => format!("can't reach {url}: {error}"),
             http::Error::TlsConfig(_) | http::Error::InvalidRequest(_) => error.to_string(),
             _ => format!("the response from {url} was interrupted: {error}"),
         })

@@ -10,37 +10,31 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
     thread,
-    time::SystemTime,
 };
 
-use klamm_security::msk::{AwsKeys, sign_token};
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use klamm_testing::{TempDir, free_address, wait_until};
 
 use super::Broker;
 use crate::common::serve;
 
-const LONG_TERM_KEYS: AwsKeys<'static> =
+struct AwsKeys {
+    key_id: &'static str,
+    secret_key: &'static str,
+    session_token: Option<&'static str>,
+}
+
+const LONG_TERM_KEYS: AwsKeys =
     AwsKeys { key_id: "AKIDEXAMPLE", secret_key: "made/up+secret", session_token: None };
-const TEMPORARY_KEYS: AwsKeys<'static> =
+const TEMPORARY_KEYS: AwsKeys =
     AwsKeys { key_id: "ASIDEXAMPLE", secret_key: "made/up+secret", session_token: Some("a+b/c=~ d") };
 
-/// The tokens that aws-msk-iam-sasl-signer-python 1.0.2 signs with these keys, for the regions and times in the test below.
-const LONG_TERM_TOKEN: &str = "aHR0cHM6Ly9rYWZrYS5ldS1jZW50cmFsLTEuYW1hem9uYXdzLmNvbS8_QWN0aW9uPWthZmthLWNsdXN0ZXIlM0FDb25uZWN0JlgtQW16LUFsZ29yaXRobT1B\
-    V1M0LUhNQUMtU0hBMjU2JlgtQW16LUNyZWRlbnRpYWw9QUtJREVYQU1QTEUlMkYyMDI0MDIyOSUyRmV1LWNlbnRyYWwtMSUyRmthZmthLWNsdXN0ZXIlMkZh\
-    d3M0X3JlcXVlc3QmWC1BbXotRGF0ZT0yMDI0MDIyOVQyMzU5NTlaJlgtQW16LUV4cGlyZXM9OTAwJlgtQW16LVNpZ25lZEhlYWRlcnM9aG9zdCZYLUFtei1T\
-    aWduYXR1cmU9MDI0MzY5OWQ0OTExODE0MTI0YWZiMTk5M2M0ZTUxYTcyYzFhOWJhODFlYjMzNjZjZGJjOTQyZTZlM2Y3NzNhNyZVc2VyLUFnZW50PWF3cy1t\
-    c2staWFtLXNhc2wtc2lnbmVyLXB5dGhvbiUyRjEuMC4y";
-const TEMPORARY_TOKEN: &str = "aHR0cHM6Ly9rYWZrYS5jbi1ub3J0aC0xLmFtYXpvbmF3cy5jb20vP0FjdGlvbj1rYWZrYS1jbHVzdGVyJTNBQ29ubmVjdCZYLUFtei1BbGdvcml0aG09QVdT\
-    NC1ITUFDLVNIQTI1NiZYLUFtei1DcmVkZW50aWFsPUFTSURFWEFNUExFJTJGMjAyNzAxMDElMkZjbi1ub3J0aC0xJTJGa2Fma2EtY2x1c3RlciUyRmF3czRf\
-    cmVxdWVzdCZYLUFtei1EYXRlPTIwMjcwMTAxVDAwMDAwMFomWC1BbXotRXhwaXJlcz05MDAmWC1BbXotU2lnbmVkSGVhZGVycz1ob3N0JlgtQW16LVNlY3Vy\
-    aXR5LVRva2VuPWElMkJiJTJGYyUzRH4lMjBkJlgtQW16LVNpZ25hdHVyZT1mYjBjYjRhNTJhOGZmMjVlNDAzZjEzNDI5NGZjZDliMDVhZGFhZTI2YTFhMTg1\
-    OTMzZTQ3MTAzMDBjNmE1MjhiJlVzZXItQWdlbnQ9YXdzLW1zay1pYW0tc2FzbC1zaWduZXItcHl0aG9uJTJGMS4wLjI";
-
-#[test]
-fn msk_tokens_equal_those_of_the_aws_signer() {
-    let agent = "aws-msk-iam-sasl-signer-python/1.0.2";
-    assert_eq!(sign_token(LONG_TERM_KEYS, "eu-central-1", 1_709_251_199_999, agent), LONG_TERM_TOKEN);
-    assert_eq!(sign_token(TEMPORARY_KEYS, "cn-north-1", 1_798_761_600_000, agent), TEMPORARY_TOKEN);
+/// Whether an MSK token names these keys. A unit test of the signer checks the signature.
+fn is_signed_with(keys: AwsKeys, token: &str) -> bool {
+    let url = String::from_utf8(BASE64_URL_SAFE_NO_PAD.decode(token).unwrap()).unwrap();
+    url.starts_with("https://kafka.eu-west-1.amazonaws.com/?")
+        && url.contains(&format!("&X-Amz-Credential={}%2F", keys.key_id))
+        && url.contains("&X-Amz-Security-Token=") == keys.session_token.is_some()
 }
 
 /// A mock server, which records the logins that it receives.
@@ -222,13 +216,7 @@ fn mirror_renews_tokens_at_an_allowed_endpoint() {
 
 #[test]
 fn mirror_uses_the_brokers_aws_credentials_only_at_allowed_hosts() {
-    let now_ms = || i64::try_from(SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
-    let (started_ms, (source, advertised)) = (now_ms(), start_source());
-    let is_signed_with = |keys: AwsKeys<'static>, token: &str| {
-        let agent = concat!("klamm/", env!("CARGO_PKG_VERSION"));
-        (started_ms / 1000..=now_ms() / 1000)
-            .any(|second| sign_token(keys, "eu-west-1", second * 1000, agent) == token)
-    };
+    let (source, advertised) = start_source();
     let start = |at: &Mock| {
         format!(
             "mirror|start|--sync-interval|100ms|--from|{}|--from-aws-iam|--from-aws-region|eu-west-1",

@@ -31,7 +31,7 @@ fn text_with_a_byte_order_mark_is_sent_as_utf8() {
         assert!(succeeded && records == "änn=tea\nbob=🛋\n", "{index}: {records} {stderr}");
     }
     let (records, stderr, succeeded) = broker.load("unmarked", "", &utf16(text)[2..]);
-    assert!(!succeeded && records.is_empty() && stderr.contains("--encoding UTF-16LE"), "{stderr}");
+    assert!(!succeeded && records.is_empty() && stderr.contains("such as utf-16le"), "{stderr}");
     let (records, stderr, succeeded) = broker.load("cut", "", &utf16("a\nb")[..7]);
     assert!(
         !succeeded && records == "=a\n" && stderr.contains("line 2: ") && stderr.contains("1 record sent"),

@@ -155,8 +155,11 @@ impl MaterialSource {
         match self {
             Self::Unset => Ok(Vec::new()),
             Self::File(file) => {
-                let bytes =
-                    env.disk.read_input(Path::new(file)).await.map(crate::byte_order_mark::without_mark);
+                let bytes = env
+                    .disk
+                    .read_input(Path::new(file))
+                    .await
+                    .and_then(|bytes| Ok(klamm_text_files::without_mark(bytes)?));
                 bytes.map_err(|error| CertificateError(format!("can't read {file}: {error}")))
             }
             Self::Value { text, .. } => Ok(rewrap_pem(text)),

@@ -39,7 +39,6 @@ const KEYS_WITH_COMMA_SEPARATED_VALUES: &[&str] = &[
 
 /// Parses a TOML or YAML configuration file into settings.
 pub(super) fn read(path: &Path, text: &str) -> Result<Vec<Setting>, ConfigError> {
-    let text = text.trim_start_matches('\u{feff}');
     let mut settings = match Format::of(path, text) {
         Format::Toml => toml::read(path, text)?,
         Format::Yaml => yaml::read(path, text)?,
@@ -74,10 +73,4 @@ fn join_list(key: &str, items: &[String]) -> Option<String> {
 /// Looks up a key by its name, which may have a `listener.name.NAME.` prefix.
 fn find_key(name: &str) -> Option<&'static Key> {
     Key::named(overrides::split(name).map_or(name, |(_, key)| key))
-}
-
-/// Returns the file and line of the byte at offset `at`.
-fn source_at_byte_offset(path: &Path, text: &[u8], at: usize) -> Source {
-    let line = text.iter().take(at).filter(|byte| **byte == b'\n').count() + 1;
-    Source::File { path: path.to_owned(), line }
 }

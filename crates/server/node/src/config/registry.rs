@@ -37,7 +37,7 @@ impl Config {
                 env.disk
                     .read_input(Path::new(file))
                     .await
-                    .map(crate::byte_order_mark::without_mark)
+                    .and_then(|bytes| Ok(klamm_text_files::without_mark(bytes)?))
                     .map_err(|error| self.registry_ca_error(&error.to_string()))?,
             ),
         };

@@ -4,8 +4,8 @@
 
 use std::borrow::Cow;
 
-use encoding_rs::{Encoding, UTF_8, WINDOWS_1252};
-use klamm_text_files::{CsvSyntax, DELIMITERS, LocaleSpelling, detect_utf16, is_typed};
+use encoding_rs::{UTF_8, WINDOWS_1252};
+use klamm_text_files::{CsvSyntax, DELIMITERS, LocaleSpelling, is_typed};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -16,7 +16,7 @@ use super::{
 /// The number of lines that are passed to `csv-nose` to choose between delimiters.
 const SNIFF_LINES: usize = 100;
 
-/// The CSV dialect of a topic's records: their delimiter, decimal separator, encoding and header.
+/// The CSV dialect of a topic's records: their delimiter, decimal separator and header.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TopicCsvDialect {
@@ -24,7 +24,7 @@ pub struct TopicCsvDialect {
     has_decimal_commas: bool,
     /// Whether some column has only numbers that are valid with either decimal separator.
     has_doubtful_numbers: bool,
-    /// Whether values that are not valid UTF-8 are read as Windows-1252.
+    /// Whether values that are not valid UTF-8 are read as Windows-1252. Only stored layouts have it.
     is_windows_1252: bool,
     /// The cells of a header line that was produced as a record.
     header: Option<Vec<String>>,
@@ -45,12 +45,7 @@ impl Default for TopicCsvDialect {
 impl TopicCsvDialect {
     /// Detects the dialect from a sample of record values. `width` is the number of declared columns, if any.
     pub fn sniff(values: &[&[u8]], width: Option<usize>) -> Self {
-        let is_not_utf16 = |value: &&&[u8]| detect_utf16(value).is_none();
-        let (valid, invalid): (Vec<&[u8]>, Vec<_>) =
-            values.iter().filter(is_not_utf16).partition(|value| str::from_utf8(value).is_ok());
-        let is_text = |value: &&[u8]| value.iter().all(|byte| *byte >= b' ' || byte.is_ascii_whitespace());
-        let is_windows_1252 = invalid.iter().any(is_text) && valid.iter().all(|value| value.is_ascii());
-        let mut dialect = Self { is_windows_1252, ..Self::default() };
+        let mut dialect = Self::default();
         let texts: Vec<_> = values.iter().filter_map(|value| dialect.text(value)).collect();
         let lines: Vec<_> = texts.iter().map(|text| &**text).collect();
         let mut candidates: Vec<_> = DELIMITERS
@@ -122,22 +117,16 @@ impl TopicCsvDialect {
 
     /// Decodes a record value, without its byte order mark and line ending. Returns `None` if it is not valid text.
     pub fn text<'a>(&self, value: &'a [u8]) -> Option<Cow<'a, str>> {
-        let (encoding, bom_length) = Encoding::for_bom(value).unwrap_or_else(|| {
-            (
-                value
-                    .iter()
-                    .take(2)
-                    .any(|byte| *byte == 0)
-                    .then(|| detect_utf16(value))
-                    .flatten()
-                    .unwrap_or(UTF_8),
-                0,
-            )
-        });
-        let decode = |encoding: &'static Encoding| {
-            encoding.decode_without_bom_handling_and_without_replacement(&value[bom_length..])
+        // UTF-16 without a mark can be valid UTF-8, but has a zero in its first character if that is ASCII.
+        if value.iter().take(2).any(|byte| *byte == 0) {
+            return None;
+        }
+        let text = match UTF_8.decode(value) {
+            (text, _, false) => text,
+            _ if self.is_windows_1252 => WINDOWS_1252.decode(value).0,
+            _ => return None,
         };
-        Some(match decode(encoding).or_else(|| decode(WINDOWS_1252).filter(|_| self.is_windows_1252))? {
+        Some(match text {
             Cow::Borrowed(text) => text.trim_matches(['\r', '\n']).into(),
             Cow::Owned(text) => text.trim_matches(['\r', '\n']).to_owned().into(),
         })

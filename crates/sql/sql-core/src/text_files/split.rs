@@ -7,9 +7,7 @@ use datafusion::{
     common::exec_datafusion_err,
     error::{DataFusionError, Result},
 };
-use klamm_text_files::{
-    EncodingError, FilePiece, Notice, QuoteError, SplitError, SplitProblem, Splitter, TextFormat,
-};
+use klamm_text_files::{FilePiece, Notice, QuoteError, SplitError, SplitProblem, Splitter, TextFormat};
 
 use super::ReadOptions;
 use crate::Warnings;
@@ -55,9 +53,6 @@ impl FileSplitter {
         for notice in self.splitter.take_notices() {
             let warn = |description: &str| self.warnings.count(description, 1, || self.file.clone());
             match notice {
-                Notice::Windows1252 => warn(
-                    "files that are not UTF-8, and are read as Windows-1252 (state another with encoding => '…')",
-                ),
                 Notice::TitleRows { count, example } => {
                     let description = "title rows that were skipped (state their number with skip => …)";
                     self.warnings.count(description, count, || format!("{}: {example}", self.file));
@@ -82,8 +77,8 @@ impl FileSplitter {
 
     fn error(&self, SplitError { line, problem }: SplitError) -> DataFusionError {
         let remedy = match problem {
-            SplitProblem::Encoding(EncodingError::Malformed { .. }) => {
-                "; state the encoding, such as encoding => 'windows-1252'"
+            SplitProblem::Encoding(_) => {
+                "; state the encoding, such as encoding => 'windows-1252' or 'utf-16le'"
             }
             SplitProblem::Quote(cause) => quote_remedy(cause),
             _ => "",

@@ -62,15 +62,5 @@ fn partition_key_values(path: &str) -> impl Iterator<Item = (String, String)> {
 
 /// Decodes percent escapes such as `%2F`. Returns the text unchanged if the result is not valid UTF-8.
 fn percent_decode(text: &str) -> String {
-    let (mut bytes, mut rest) = (Vec::new(), text.as_bytes());
-    let digit = |byte: &u8| char::from(*byte).to_digit(16);
-    while let [first, after @ ..] = rest {
-        let (byte, length) = match (first, after.first().and_then(digit), after.get(1).and_then(digit)) {
-            (b'%', Some(high), Some(low)) => ((high * 16 + low) as u8, 3),
-            _ => (*first, 1),
-        };
-        bytes.push(byte);
-        rest = &rest[length..];
-    }
-    String::from_utf8(bytes).unwrap_or_else(|_| text.to_owned())
+    percent_encoding::percent_decode_str(text).decode_utf8().map_or_else(|_| text.to_owned(), Into::into)
 }

@@ -1,168 +1,128 @@
-//! Reads AWS profiles from `~/.aws/config` and from `~/.aws/credentials`, whose settings take precedence. The format is INI with indented
-//! sub-settings. Invariant: no error quotes a line, because it may hold a secret.
+//! Reads AWS's profile files, and parses them with `aws-config`.
 
-use std::{collections::BTreeMap, io::ErrorKind, path::PathBuf};
+use std::{io::ErrorKind, path::PathBuf};
 
-use object_store::aws::AwsCredential;
+use aws_config::profile::ProfileSet;
+use aws_runtime::env_config::{
+    file::{EnvConfigFileKind, EnvConfigFiles},
+    property::PropertiesKey,
+};
+use aws_types::os_shim_internal::{Env, Fs};
+use futures_util::FutureExt as _;
 
-use super::{CredentialSource, Role};
 use crate::{
     environment::{Options, variable},
     error::ProfileError,
 };
 
-/// The settings of a section. A sub-setting is named like `s3.endpoint_url`.
-#[derive(Default, Clone)]
-pub(crate) struct Profile(BTreeMap<String, String>);
+/// The settings by which a profile names a source of credentials.
+const SOURCE_KEYS: [&str; 5] =
+    ["aws_access_key_id", "credential_process", "role_arn", "sso_session", "sso_start_url"];
+
+/// One profile, with the files' contents at the time when it was read.
+#[derive(Clone)]
+pub(crate) struct Profile {
+    pub(super) name: String,
+    pub(super) files: EnvConfigFiles,
+    sections: ProfileSet,
+}
 
 impl Profile {
-    pub(crate) fn get(&self, key: &str) -> Option<&str> {
-        self.0.get(key).map(String::as_str).filter(|value| !value.is_empty())
-    }
-}
-
-#[derive(Default)]
-pub(super) struct Profiles {
-    by_name: BTreeMap<String, Profile>,
-    /// The files that were tried, for error messages.
-    files: Vec<String>,
-}
-
-impl Profiles {
-    /// Returns each file's variable, default name and path.
-    pub(super) fn paths(options: &Options) -> impl Iterator<Item = (&'static str, &'static str, PathBuf)> {
-        let files = [("AWS_CONFIG_FILE", "config"), ("AWS_SHARED_CREDENTIALS_FILE", "credentials")];
-        files.into_iter().filter_map(|(name, file)| {
-            let path = variable(options, &[name]).map_or_else(|| format!("~/.aws/{file}"), str::to_owned);
+    /// Returns each file's variable, kind and path.
+    pub(super) fn paths(
+        options: &Options,
+    ) -> impl Iterator<Item = (&'static str, EnvConfigFileKind, PathBuf)> {
+        let files = [
+            ("AWS_CONFIG_FILE", EnvConfigFileKind::Config, "~/.aws/config"),
+            ("AWS_SHARED_CREDENTIALS_FILE", EnvConfigFileKind::Credentials, "~/.aws/credentials"),
+        ];
+        files.into_iter().filter_map(|(name, kind, default)| {
+            let path = variable(options, &[name]).unwrap_or(default);
             let path = match path.strip_prefix("~/") {
                 Some(rest) => PathBuf::from(variable(options, &["HOME"])?).join(rest),
-                None => PathBuf::from(&path),
+                None => PathBuf::from(path),
             };
-            Some((name, file, path))
+            Some((name, kind, path))
         })
     }
 
-    pub(super) fn load(options: &Options) -> Result<Self, ProfileError> {
-        let mut profiles = Self::default();
-        for (name, file, path) in Self::paths(options) {
-            let given = variable(options, &[name]);
-            let shown = path.display();
-            match klamm_env::read_config_file(&path) {
+    pub(super) fn load(options: &Options, name: &str) -> Result<Self, ProfileError> {
+        let (mut files, mut tried) = (no_files(), Vec::new());
+        for (variable_name, kind, path) in Self::paths(options) {
+            match klamm_env::read_config_file(&path)
+                .and_then(|text| Ok(klamm_text_files::decode(text.as_bytes())?))
+            {
                 Ok(text) => {
-                    let syntax_error = |line| ProfileError::Syntax { path: path.clone(), line };
-                    profiles.add_sections(&parse_sections(&text).map_err(syntax_error)?, file == "config");
-                    profiles.files.push(shown.to_string());
+                    files = files.with_contents(kind, text);
+                    tried.push(path.display().to_string());
                 }
                 // A service often runs with a home directory that it may not enter.
-                Err(error) if given.is_none() || error.kind() == ErrorKind::NotFound => {
-                    profiles.files.push(format!("{shown} ({})", error.kind()));
+                Err(error)
+                    if variable(options, &[variable_name]).is_none()
+                        || error.kind() == ErrorKind::NotFound =>
+                {
+                    tried.push(format!("{} ({})", path.display(), error.kind()));
                 }
-                Err(error) => return Err(ProfileError::Unreadable { variable: name, path, error }),
+                Err(error) => return Err(ProfileError::Unreadable { variable: variable_name, path, error }),
             }
         }
-        Ok(profiles)
+        let files = files.build();
+        let (fs, env) = (Fs::from_slice(&[]), Env::from_slice(&[]));
+        let sections =
+            aws_config::profile::load(&fs, &env, &files, Some(name.to_owned().into())).now_or_never();
+        let profile =
+            Self { name: name.to_owned(), sections: sections.expect("it parses text in memory")?, files };
+        if profile.sections.get_profile(name).is_none() {
+            Err(ProfileError::NotFound { name: profile.name, files: tried })
+        } else if profile
+            .get("role_arn")
+            .and(profile.get("mfa_serial"))
+            .or(profile.get("login_session"))
+            .is_some()
+        {
+            Err(ProfileError::Interactive(profile.name))
+        } else if profile.get("aws_access_key_id").is_some() != profile.get("aws_secret_access_key").is_some()
+        {
+            Err(ProfileError::IncompleteKeys(profile.name))
+        } else {
+            Ok(profile)
+        }
     }
 
-    fn add_sections(&mut self, sections: &BTreeMap<String, Profile>, is_config: bool) {
-        for (header, section) in sections {
-            let name = match header.strip_prefix("profile ") {
-                Some(name) if is_config => name.trim_matches('"'),
-                None if is_config && header != "default" => continue,
-                _ => header.as_str(),
-            };
-            let services = section.get("services").and_then(|name| sections.get(&format!("services {name}")));
-            let profile = self.by_name.entry(name.to_owned()).or_default();
-            profile.0.extend(section.0.clone());
-            profile.0.extend(services.cloned().unwrap_or_default().0);
-        }
+    pub(crate) fn get(&self, key: &str) -> Option<&str> {
+        self.sections.get(key).filter(|value| !value.is_empty())
     }
 
-    pub(super) fn get(&self, name: &str) -> Result<&Profile, ProfileError> {
-        let not_found = || ProfileError::NotFound { name: name.to_owned(), files: self.files.clone() };
-        self.by_name.get(name).ok_or_else(not_found)
+    pub(super) fn has_credentials(&self) -> bool {
+        SOURCE_KEYS.iter().any(|key| self.get(key).is_some())
     }
 
-    /// Returns a profile's source of credentials, if it has one.
-    pub(super) fn source(&self, name: &str) -> Result<Option<CredentialSource>, ProfileError> {
-        self.source_at_depth(name, 0)
+    /// Whether this profile, or one that it may take its credentials from, assumes a role with the machine's identity.
+    pub(super) fn uses_machine(&self) -> bool {
+        let mut profiles = self.sections.profiles().filter_map(|name| self.sections.get_profile(name));
+        self.get("role_arn").is_some() && profiles.any(|profile| profile.get("credential_source").is_some())
     }
 
-    /// Resolves a profile's source of credentials. `depth` is the number of `source_profile` links that were followed to reach it.
-    fn source_at_depth(&self, name: &str, depth: usize) -> Result<Option<CredentialSource>, ProfileError> {
-        let profile = self.get(name)?;
-        let get = |key: &str| profile.get(key).map(str::to_owned);
-        let interactive = |needs| ProfileError::Interactive { name: name.to_owned(), needs };
-        if depth > self.by_name.len() {
-            return Err(ProfileError::Cycle(name.to_owned()));
-        }
-        // In a source profile, static keys take precedence over the role, so a profile can be its own source.
-        if let Some(arn) = get("role_arn").filter(|_| depth == 0 || get("aws_access_key_id").is_none()) {
-            if get("mfa_serial").is_some() {
-                return Err(interactive("an MFA code"));
-            }
-            let (session_name, external_id) = (get("role_session_name"), get("external_id"));
-            let role = Role { arn, session_name, external_id, duration_s: get("duration_seconds") };
-            if let Some(token_file) = get("web_identity_token_file") {
-                return Ok(Some(CredentialSource::WebIdentity { role, token_file }));
-            }
-            let source = match (profile.get("source_profile"), profile.get("credential_source")) {
-                (Some(other), None) => self.source_at_depth(other, depth + 1)?,
-                (None, Some("Ec2InstanceMetadata")) => Some(CredentialSource::Instance),
-                (None, Some("EcsContainer")) => Some(CredentialSource::Container),
-                _ => None,
-            };
-            let source = source.ok_or_else(|| ProfileError::RoleWithoutSource(name.to_owned()))?;
-            return Ok(Some(CredentialSource::AssumeRole { role, source: Box::new(source) }));
-        }
-        match (get("aws_access_key_id"), get("aws_secret_access_key"), profile.get("credential_process")) {
-            (Some(key_id), Some(secret_key), _) => Ok(Some(CredentialSource::Keys(AwsCredential {
-                key_id,
-                secret_key,
-                token: get("aws_session_token"),
-            }))),
-            (Some(_), None, _) | (None, Some(_), _) => Err(ProfileError::IncompleteKeys(name.to_owned())),
-            (None, None, Some(command)) => {
-                let mut words = shlex::split(command).unwrap_or_default().into_iter();
-                let program = words.next().ok_or_else(|| ProfileError::UnclosedQuote(name.to_owned()))?;
-                Ok(Some(CredentialSource::Process { program, arguments: words.collect() }))
-            }
-            _ if ["sso_session", "sso_start_url", "login_session"]
-                .into_iter()
-                .any(|key| get(key).is_some()) =>
-            {
-                Err(interactive("a login in a browser"))
-            }
-            _ => Ok(None),
-        }
+    /// Whether it needs a person's login with `aws sso login`.
+    pub(super) fn uses_sso(&self) -> bool {
+        self.get("sso_session").or(self.get("sso_start_url")).is_some()
+    }
+
+    /// The endpoint for S3: that of the profile's section `services`, of its setting `s3`, or for all services.
+    pub(crate) fn s3_endpoint(&self) -> Option<&str> {
+        let of_services = self.get("services").and_then(|section| {
+            let key =
+                PropertiesKey::builder().section_key("services").section_name(section).property_name("s3");
+            self.sections.other_sections().get(&key.sub_property_name("endpoint_url").build().ok()?)
+        });
+        let mut nested =
+            self.get("s3").into_iter().flat_map(str::lines).filter_map(|line| line.split_once('='));
+        let nested = nested.find(|(key, _)| key.trim() == "endpoint_url").map(|(_, url)| url.trim());
+        of_services.map(String::as_str).or(nested).or(self.get("endpoint_url"))
     }
 }
 
-/// Parses a file into its sections, keyed by header. The error is the number of the first invalid line.
-fn parse_sections(text: &str) -> Result<BTreeMap<String, Profile>, usize> {
-    let mut parse_sections = BTreeMap::<String, Profile>::new();
-    let mut header = None::<String>;
-    // The previous setting and its indentation, if it had no value. Lines that are indented further are its sub-settings.
-    let mut parent = None::<(String, usize)>;
-    for (index, raw) in text.trim_start_matches('\u{feff}').lines().enumerate() {
-        let comment = [" #", " ;", "\t#", "\t;"].into_iter().filter_map(|mark| raw.find(mark)).min();
-        let line = raw[..comment.unwrap_or(raw.len())].trim();
-        if line.is_empty() || line.starts_with(['#', ';']) {
-            continue;
-        }
-        if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            let name = name.split_whitespace().collect::<Vec<_>>().join(" ");
-            parse_sections.entry(name.clone()).or_default();
-            (header, parent) = (Some(name), None);
-            continue;
-        }
-        let section = header.as_ref().and_then(|header| parse_sections.get_mut(header)).ok_or(index + 1)?;
-        let (key, value) = line.split_once(['=', ':']).ok_or(index + 1)?;
-        let (mut key, indentation) = (key.trim().to_ascii_lowercase(), raw.len() - raw.trim_start().len());
-        match &parent {
-            Some((name, outer)) if indentation > *outer => key = format!("{name}.{key}"),
-            _ => parent = value.is_empty().then(|| (key.clone(), indentation)),
-        }
-        section.0.insert(key, value.trim().to_owned());
-    }
-    Ok(parse_sections)
+/// Starts a list of files that has no profile.
+pub(super) fn no_files() -> aws_runtime::env_config::file::Builder {
+    EnvConfigFiles::builder().with_contents(EnvConfigFileKind::Config, "")
 }

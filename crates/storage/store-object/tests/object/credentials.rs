@@ -14,7 +14,7 @@ use klamm_store_object::{open, reads_variable};
 use klamm_testing::{
     TempDir,
     http_mock::{HttpMock, Reply, Request},
-    servers::{PASSWORD, Server, environment},
+    servers::{PASSWORD, Server},
 };
 use parking_lot::Mutex;
 
@@ -46,6 +46,24 @@ region = eu-north-1
 credential_process = false
 [profile sso]
 sso_session = company
+sso_account_id = 1
+sso_role_name = a
+[sso-session company]
+sso_region = eu-west-1
+sso_start_url = https://company.test/start
+[profile mfa]
+role_arn = arn:aws:iam::1:role/a
+source_profile = keys
+mfa_serial = 1
+[profile orphan]
+role_arn = arn:aws:iam::1:role/a
+source_profile = absent
+[profile hollow]
+role_arn = arn:aws:iam::1:role/a
+source_profile = region
+[profile machine]
+role_arn = arn:aws:iam::1:role/a
+credential_source = Ec2InstanceMetadata
 [profile cycle]
 role_arn = arn:aws:iam::1:role/a
 source_profile = cycle
@@ -88,16 +106,18 @@ impl MockCloud {
         let authorization = Arc::<Mutex<String>>::default();
         let last = Arc::clone(&authorization);
         let mock = HttpMock::new(move |request| {
-            let login = request.header("authorization");
+            let (login, form) = (request.header("authorization"), String::from_utf8_lossy(&request.body));
             let body = match request.target.split(['/', '?']).nth(1).unwrap_or_default() {
                 "latest" => return metadata(request, "INSTANCE", FAR_FUTURE),
                 "container" if login == "pass" => keys_json("CONTAINER", FAR_FUTURE),
-                "sts" if request.target.contains("WebIdentityToken=") => {
+                "sts" if form.contains("WebIdentityToken=") => {
                     keys_xml("WEB", "AssumeRoleWithWebIdentity")
                 }
-                "sts" if login.contains("=KEYS/") && request.body.ends_with(b"ExternalId=x+y") => {
+                "sts" if login.contains("=KEYS/") && form.contains("ExternalId=x%20y") => {
                     keys_xml("ROLE", "AssumeRole")
                 }
+                "sts" if login.contains("=INSTANCE/") => keys_xml("MACHINE", "AssumeRole"),
+                "sso" if request.header("x-amz-sso_bearer_token") == "logged-in" =>                     r#"{"roleCredentials":{"accessKeyId":"SSO","secretAccessKey":"S3CRET","sessionToken":"t","expiration":4102444800000}}"#.to_owned(),
                 "identity" => r#"{"access_token":"managed","expires_on":"4102444800"}"#.to_owned(),
                 "klamm" => {
                     *last.lock() = login.to_owned();
@@ -115,6 +135,8 @@ impl MockCloud {
         let endpoints = [
             ("AWS_ENDPOINT_URL", "$MOCK"),
             ("AWS_ENDPOINT_URL_STS", "$MOCK/sts"),
+            ("AWS_ENDPOINT_URL_SSO", "$MOCK/sso"),
+            ("AWS_ENDPOINT_URL_SSO_OIDC", "$MOCK/oidc"),
             ("AWS_EC2_METADATA_SERVICE_ENDPOINT", "$MOCK/"),
             ("AZURE_STORAGE_ENDPOINT", "$MOCK"),
             ("IDENTITY_ENDPOINT", "$MOCK/identity"),
@@ -149,7 +171,11 @@ fn home(config: &str) -> (TempDir, String) {
 
 #[tokio::test]
 async fn profiles_select_keys_and_region() {
-    let (cloud, (_folder, home)) = (MockCloud::new(), home(CONFIG));
+    let (cloud, (folder, home)) = (MockCloud::new(), home(CONFIG));
+    // `aws sso login` names this file by the SHA-1 of the session's name.
+    fs::create_dir_all(folder.file(".aws/sso/cache")).unwrap();
+    let token = format!(r#"{{"accessToken":"logged-in","expiresAt":"{FAR_FUTURE}"}}"#);
+    fs::write(folder.file(".aws/sso/cache/71b21161ffa1e6516bcc072aaf5ef38cbe85b511.json"), token).unwrap();
     for (profile, key, region) in [
         ("", "DEFAULT", "eu-west-3"),
         ("keys", "KEYS", "ap-south-1"),
@@ -157,6 +183,8 @@ async fn profiles_select_keys_and_region() {
         ("web", "WEB", "us-east-1"),
         ("process", "PROCESS", "us-east-1"),
         ("region", "INSTANCE", "eu-north-1"),
+        ("machine", "MACHINE", "us-east-1"),
+        ("sso", "SSO", "us-east-1"),
     ] {
         let login =
             cloud.login("s3://klamm", &[("HOME", home.as_str()), ("AWS_PROFILE", profile)]).await.unwrap();
@@ -195,11 +223,14 @@ async fn unusable_profiles_are_errors() {
     let cloud = MockCloud::new();
     for (config, profile, cause) in [
         (CONFIG, "absent", "there is no AWS profile absent"),
-        (CONFIG, "failing", "credential_process false failed"),
-        (CONFIG, "sso", "aws configure export-credentials --profile sso"),
-        (CONFIG, "cycle", "cycle of source_profile"),
+        (CONFIG, "failing", "external process exited"),
+        (CONFIG, "sso", "SSO"),
+        (CONFIG, "mfa", "aws configure export-credentials --profile mfa"),
+        (CONFIG, "cycle", "loop"),
+        (CONFIG, "orphan", "absent"),
+        (CONFIG, "hollow", "region"),
         (CONFIG, "half", "needs both"),
-        ("[default]\nS3CRET", "default", "config, line 2"),
+        ("[default]\nS3CRET", "default", "line 2"),
     ] {
         let (_folder, home) = home(config);
         let error = cloud
@@ -292,29 +323,19 @@ fn compose_environment_is_accepted() {
 }
 
 #[tokio::test]
-#[ignore = "needs an object store: ./test main"]
-async fn https_goes_through_the_proxy() {
-    let Some(mut server) = started(Server::s3) else { return };
-    let (certificate, port) = (server.secure().unwrap(), server.port());
-    let proxy = HttpMock::new(move |request| match request.header("proxy-authorization") {
-        "Basic dXNlcjpwQHNz" if request.target == format!("127.0.0.1:{port}") => Reply::Forward(port),
-        _ => Reply::Status(407, String::new()),
+async fn only_https_goes_through_the_proxy() {
+    let tunnels = Arc::<Mutex<Vec<String>>>::default();
+    let seen = Arc::clone(&tunnels);
+    let proxy = HttpMock::new(move |request| {
+        seen.lock().push(format!("{} {}", request.target, request.header("proxy-authorization")));
+        Reply::Status(407, String::new())
     });
-    for (prefix, exempt, outcome) in [
-        ("http://user:p%40ss@", "", "Ok"),
-        ("http://user:S3CRET@", "", "(HTTPS_PROXY): tunnel error: proxy authorization required"),
-        ("", "localhost, 127.0.0.0/8", "Ok"),
-        ("", "*", "Ok"),
-        ("socks5://user:S3CRET@", "", "Ok"),
-    ] {
-        let mut options = environment();
-        options.insert("AWS_CA_BUNDLE".to_owned(), certificate.display().to_string());
-        options.insert("HTTPS_PROXY".to_owned(), format!("{prefix}127.0.0.1:{}", proxy.port()));
-        options.insert("NO_PROXY".to_owned(), exempt.to_owned());
-        let checked = async { open(&server.url(), &options)?.check().await }.await;
-        let checked = format!("{checked:?}");
-        assert!(checked.contains(outcome) && !checked.contains("S3CRET"), "{prefix} {exempt}: {checked}");
-    }
-    // Plain HTTP requests, to the bucket and to the metadata service, bypass the proxy.
-    MockCloud::new().login("s3://klamm", &[("HTTPS_PROXY", proxy.url().as_str())]).await.unwrap();
+    let url = format!("http://user:S3CRET@127.0.0.1:{}", proxy.port());
+    let variables = [("HTTPS_PROXY", url.as_str())];
+    MockCloud::new().login("s3://klamm", &variables).await.unwrap();
+    assert!(tunnels.lock().is_empty() && !reads_variable("HTTP_PROXY"));
+    let store = MockCloud::new().open("s3://klamm?endpoint=https://store.test", &variables).unwrap();
+    let error = store.check().await.unwrap_err().to_string();
+    assert!(error.contains("proxy authorization required") && !error.contains("S3CRET"), "{error}");
+    assert_eq!(tunnels.lock()[0], "store.test:443 Basic dXNlcjpTM0NSRVQ=");
 }

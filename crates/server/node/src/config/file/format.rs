@@ -2,10 +2,11 @@
 
 use std::{ffi::OsStr, io, path::Path};
 
-use encoding_rs::{Encoding, UTF_8, mem::decode_latin1};
+use encoding_rs::{UTF_8, mem::decode_latin1};
+use klamm_text_files::{DecodeError, EncodingError};
 
-use super::{FILE_BYTES_MAX, FILE_TOO_LARGE_ADVICE, SETTINGS_MAX, find_key, source_at_byte_offset};
-use crate::config::{ConfigError, Setting, kafka::properties};
+use super::{FILE_BYTES_MAX, FILE_TOO_LARGE_ADVICE, SETTINGS_MAX, find_key};
+use crate::config::{ConfigError, Setting, Source, kafka::properties};
 
 /// The format of a configuration file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,9 +27,9 @@ impl Format {
         match path.extension().and_then(OsStr::to_str).map(str::to_ascii_lowercase).as_deref() {
             Some("toml") => Self::Toml,
             Some("yaml" | "yml") => Self::Yaml,
-            Some("properties") if is_klamm_toml(path, text.trim_start_matches('\u{feff}')) => Self::Toml,
+            Some("properties") if is_klamm_toml(path, text) => Self::Toml,
             Some("properties") => Self::Properties,
-            _ => Self::detect_from_text(path, text.trim_start_matches('\u{feff}')),
+            _ => Self::detect_from_text(path, text),
         }
     }
 
@@ -92,36 +93,35 @@ pub fn decode(path: &Path, bytes: &[u8]) -> Result<String, ConfigError> {
     if bytes.len() > FILE_BYTES_MAX {
         return Err(file_too_large_error(path));
     }
-    let (encoding, bom_bytes) = Encoding::for_bom(bytes).unwrap_or((UTF_8, 0));
-    let bytes = &bytes[bom_bytes..];
-    let syntax_error = |text: &[u8], at, problem: &str| ConfigError::Syntax {
-        source: source_at_byte_offset(path, text, at),
-        problem: format!("{problem}; save the file as UTF-8"),
+    let is_properties = |text: &str| Format::of(path, text) == Format::Properties;
+    let text = match klamm_text_files::decode(bytes) {
+        Ok(text) => text,
+        Err(DecodeError { line, cause }) => {
+            let latin1 = decode_latin1(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes));
+            if cause != EncodingError::Malformed(UTF_8) || latin1.contains('\0') || !is_properties(&latin1) {
+                let source = Source::File { path: path.to_owned(), line };
+                return Err(ConfigError::Syntax {
+                    source,
+                    problem: format!("it {cause}; save the file as UTF-8"),
+                });
+            }
+            return check_settings_count(path, &latin1).map(|()| latin1.into_owned());
+        }
     };
-    let (text, is_damaged) = encoding.decode_without_bom_handling(bytes);
-    if let Some(at) = text.find('\0') {
-        return Err(syntax_error(
-            text.as_bytes(),
-            at,
-            "it has a zero byte: it is no text, or UTF-16 without a byte order mark",
-        ));
-    }
-    let is_properties = Format::of(path, &text) == Format::Properties;
-    if is_properties && let Some(excess) = properties::read(path, &text).into_iter().nth(SETTINGS_MAX) {
-        let problem = format!("the file has more than {SETTINGS_MAX} settings; {FILE_TOO_LARGE_ADVICE}");
-        return Err(ConfigError::Syntax { source: excess.source, problem });
-    }
-    match (is_properties && encoding == UTF_8, is_damaged) {
-        (true, true) => return Ok(decode_latin1(bytes).into_owned()),
-        (true, false) => {
+    if is_properties(&text) {
+        check_settings_count(path, &text)?;
+        if str::from_utf8(bytes).is_ok() {
             properties::check_utf8(path, &text)
                 .map_err(|(source, problem)| ConfigError::Syntax { source, problem })?;
         }
-        (false, true) => {
-            let at = text.find(char::REPLACEMENT_CHARACTER).unwrap_or_default();
-            return Err(syntax_error(text.as_bytes(), at, &format!("not valid {}", encoding.name())));
-        }
-        (false, false) => {}
     }
-    Ok(text.into_owned())
+    Ok(text)
+}
+
+fn check_settings_count(path: &Path, properties: &str) -> Result<(), ConfigError> {
+    let Some(excess) = properties::read(path, properties).into_iter().nth(SETTINGS_MAX) else {
+        return Ok(());
+    };
+    let problem = format!("the file has more than {SETTINGS_MAX} settings; {FILE_TOO_LARGE_ADVICE}");
+    Err(ConfigError::Syntax { source: excess.source, problem })
 }

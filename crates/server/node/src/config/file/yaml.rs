@@ -1,191 +1,80 @@
 //! Reads YAML files. Keys are nested or dotted, as in TOML. A scalar keeps the text that was written, so `no`, `010` and `1e3` are not
 //! converted.
 //!
-//! Aliases and merge keys are resolved, up to a size limit. Not supported: tags, null, and more than one document.
+//! Invariant: no error quotes a value, so the library's own messages are used only where they quote nothing.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{fmt, path::Path};
 
-use saphyr_parser::{Event, Parser, ScalarStyle, StrInput, Tag};
+use serde::{
+    Deserialize, Deserializer,
+    de::{self, MapAccess, SeqAccess, Visitor},
+};
+use serde_saphyr::{Error, NonFiniteFloatPolicy, Spanned, budget::BudgetBreach};
 
 use super::{KEY_BYTES_MAX, find_key, join_list};
 use crate::config::{ConfigError, Kind, Setting, Source};
 
 const DEPTH_MAX: usize = 16;
-/// The limit on the estimated size of all nodes, including the copies that aliases expand to.
-const EXPANDED_BYTES_MAX: usize = 4 << 20;
-/// The estimated size of a node, excluding its text.
-const NODE_OVERHEAD_BYTES: usize = 256;
+/// The limits include the copies that aliases expand to.
+const NODES_MAX: usize = 32_000;
+const TEXT_BYTES_MAX: usize = 4 << 20;
 
-const MERGE_KEY: &str = "<<";
-
-#[derive(Clone)]
 enum Node {
     Null,
     Text(String),
-    List(Vec<Node>),
-    /// A mapping. Each entry has the line number of its key.
-    Map(BTreeMap<String, (usize, Node)>),
-}
-
-struct Reader<'a> {
-    path: &'a Path,
-    parser: Parser<'a, StrInput<'a>>,
-    /// The line of the most recent parser event.
-    line: usize,
-    /// The anchored nodes by anchor id, each with its estimated size.
-    anchors: BTreeMap<usize, (Node, usize)>,
-    expanded_bytes: usize,
+    /// A number or a boolean, whose spelling is taken from the file.
+    Literal,
+    List(Vec<Spanned<Node>>),
+    Map(Vec<(Spanned<String>, Spanned<Node>)>),
 }
 
 pub(super) fn read(path: &Path, text: &str) -> Result<Vec<Setting>, ConfigError> {
-    let parser = Parser::new_from_str(text);
-    let mut reader = Reader { path, parser, line: 1, anchors: BTreeMap::new(), expanded_bytes: 0 };
-    let mut settings = None;
-    loop {
-        match reader.next()? {
-            Event::StreamEnd => return Ok(settings.unwrap_or_default()),
-            Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd => {}
-            event => match (reader.line, reader.node(event, 0)?) {
-                (_, Node::Null) => {}
-                (line, _) if settings.is_some() => {
-                    return Err(
-                        reader.syntax_error(line, "a second YAML document begins; remove the --- above it")
-                    );
-                }
-                (line, node @ Node::Map(_)) => reader.flatten("", line, node, settings.insert(Vec::new()))?,
-                (line, _) => {
-                    return Err(
-                        reader.syntax_error(line, "expected KEY: VALUE, with a space after the colon")
-                    );
-                }
-            },
+    let options = serde_saphyr::options! {
+        with_snippet: false,
+        reject_unsupported_tags: true,
+        non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
+        budget: serde_saphyr::budget! {
+            max_depth: DEPTH_MAX,
+            max_nodes: NODES_MAX,
+            max_total_scalar_bytes: TEXT_BYTES_MAX,
+            enforce_alias_anchor_ratio: false,
+        },
+    };
+    let file = File { path, text };
+    let documents = serde_saphyr::from_multiple_with_options::<Spanned<Node>>(text, options);
+    let mut documents = documents.map_err(|error| file.parse_error(&error))?;
+    documents.retain(|document| !matches!(document.value, Node::Null));
+    let mut settings = Vec::new();
+    for (index, document) in documents.into_iter().enumerate() {
+        let line = document.defined.line() as usize;
+        if index > 0 {
+            return Err(file.syntax_error(line, "a second YAML document begins; remove the --- above it"));
+        } else if !matches!(document.value, Node::Map(_)) {
+            return Err(file.syntax_error(line, "expected KEY: VALUE, with a space after the colon"));
         }
+        file.flatten("", line, document, &mut settings)?;
     }
+    Ok(settings)
 }
 
-impl<'a> Reader<'a> {
-    fn next(&mut self) -> Result<Event<'a>, ConfigError> {
-        let Some(next) = self.parser.next_event() else { return Ok(Event::StreamEnd) };
-        let (event, span) = next.map_err(|error| {
-            let hint = match error.info() {
-                info if info.contains("tab ") || info.contains("tabs ") || info.ends_with(" tab") => {
-                    "indent with spaces"
-                }
-                _ => "check the indentation, and quote values with special characters",
-            };
-            self.syntax_error(error.marker().line(), &format!("not valid YAML: {}; {hint}", error.info()))
-        })?;
-        self.line = span.start.line();
-        Ok(event)
-    }
+struct File<'a> {
+    path: &'a Path,
+    text: &'a str,
+}
 
-    /// Parses the node that starts with `event`.
-    fn node(&mut self, event: Event<'a>, depth: usize) -> Result<Node, ConfigError> {
-        if depth > DEPTH_MAX {
-            return Err(
-                self.syntax_error(self.line, &format!("it is nested more than {DEPTH_MAX} levels deep"))
-            );
-        }
-        let before = self.expanded_bytes;
-        self.count_expanded_bytes(NODE_OVERHEAD_BYTES)?;
-        let (anchor, node) = match event {
-            Event::Scalar(text, style, anchor, tag) => {
-                self.check_tag(tag.as_deref())?;
-                self.count_expanded_bytes(text.len())?;
-                let is_null = matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
-                match is_null && style == ScalarStyle::Plain && tag.is_none() {
-                    true => (anchor, Node::Null),
-                    false => (anchor, Node::Text(text.into_owned())),
-                }
-            }
-            Event::SequenceStart(anchor, tag) => {
-                self.check_tag(tag.as_deref())?;
-                (anchor, self.list(depth)?)
-            }
-            Event::MappingStart(anchor, tag) => {
-                self.check_tag(tag.as_deref())?;
-                (anchor, self.map(depth)?)
-            }
-            Event::Alias(anchor) => {
-                let known = self.anchors.get(&anchor).cloned();
-                let (node, size) =
-                    known.ok_or_else(|| self.syntax_error(self.line, "an alias is inside its own anchor"))?;
-                self.count_expanded_bytes(size)?;
-                (0, node)
-            }
-            _ => return Err(self.syntax_error(self.line, "not valid YAML: expected a value")),
-        };
-        if anchor != 0 {
-            self.anchors.insert(anchor, (node.clone(), self.expanded_bytes - before));
-        }
-        Ok(node)
-    }
-
-    fn list(&mut self, depth: usize) -> Result<Node, ConfigError> {
-        let mut items = Vec::new();
-        loop {
-            match self.next()? {
-                Event::SequenceEnd => return Ok(Node::List(items)),
-                event => items.push(self.node(event, depth + 1)?),
-            }
-        }
-    }
-
-    fn map(&mut self, depth: usize) -> Result<Node, ConfigError> {
-        let mut entries = BTreeMap::new();
-        loop {
-            let (event, line) = match self.next()? {
-                Event::MappingEnd => return self.resolve_merge_key(entries),
-                event => (event, self.line),
-            };
-            // Text that is not a valid key may be a misplaced value, and so a secret. The error must not quote it.
-            let is_key_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
-            let name = match self.node(event, depth + 1)? {
-                Node::Text(name) if name == MERGE_KEY || name.chars().all(is_key_char) => name,
-                _ => {
-                    return Err(self
-                        .syntax_error(line, "expected KEY: VALUE, with a key of letters, digits and dots"));
-                }
-            };
-            let event = self.next()?;
-            if let Some((first, _)) = entries.insert(name.clone(), (line, self.node(event, depth + 1)?)) {
-                return Err(ConfigError::Twice {
-                    key: name,
-                    first: self.source(first),
-                    second: self.source(line),
-                });
-            }
-        }
-    }
-
-    /// Resolves the merge key. A mapping's own entries override merged ones, and earlier merged mappings override later ones.
-    fn resolve_merge_key(&self, mut entries: BTreeMap<String, (usize, Node)>) -> Result<Node, ConfigError> {
-        let (line, merged) = match entries.remove(MERGE_KEY) {
-            None => return Ok(Node::Map(entries)),
-            Some((line, Node::List(several))) => (line, several),
-            Some((line, one)) => (line, vec![one]),
-        };
-        for node in merged {
-            let Node::Map(more) = node else { return Err(self.syntax_error(line, "<< takes mappings")) };
-            for (name, entry) in more {
-                entries.entry(name).or_insert(entry);
-            }
-        }
-        Ok(Node::Map(entries))
-    }
-
+impl File<'_> {
     fn flatten(
         &self,
         key: &str,
         line: usize,
-        node: Node,
+        node: Spanned<Node>,
         settings: &mut Vec<Setting>,
     ) -> Result<(), ConfigError> {
         if key.len() > KEY_BYTES_MAX {
             return Err(self.syntax_error(line, &format!("a key is longer than {KEY_BYTES_MAX} bytes")));
         }
-        let value = match node {
-            Node::Text(text) => text,
+        let value = match node.value {
+            Node::Text(_) | Node::Literal => self.text(node).unwrap_or_default(),
             // Reject null, because an unquoted password that starts with `#` or `&` would otherwise become empty.
             Node::Null => {
                 let problem = format!(
@@ -194,8 +83,7 @@ impl<'a> Reader<'a> {
                 return Err(self.syntax_error(line, &problem));
             }
             Node::List(items) => {
-                let text = |item| if let Node::Text(text) = item { Some(text) } else { None };
-                let items: Option<Vec<_>> = items.into_iter().map(text).collect();
+                let items: Option<Vec<_>> = items.into_iter().map(|item| self.text(item)).collect();
                 items.and_then(|items| join_list(key, &items)).ok_or_else(|| ConfigError::BadType {
                     key: key.to_owned(),
                     found: "list",
@@ -212,8 +100,17 @@ impl<'a> Reader<'a> {
             }
             Node::Map(entries) => {
                 let dot = if key.is_empty() { "" } else { "." };
-                return entries.into_iter().try_for_each(|(name, (line, node))| {
-                    self.flatten(&format!("{key}{dot}{name}"), line, node, settings)
+                return entries.into_iter().try_for_each(|(name, node)| {
+                    // Text that is not a valid key may be a misplaced value, and so a secret. The error must not quote it.
+                    let is_key_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+                    let line = name.defined.line() as usize;
+                    if !name.value.chars().all(is_key_char) {
+                        return Err(self.syntax_error(
+                            line,
+                            "expected KEY: VALUE, with a key of letters, digits and dots",
+                        ));
+                    }
+                    self.flatten(&format!("{key}{dot}{}", name.value), line, node, settings)
                 });
             }
         };
@@ -221,25 +118,42 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    fn check_tag(&self, tag: Option<&Tag>) -> Result<(), ConfigError> {
-        match tag.is_none_or(|tag| tag.is_yaml_core_schema() && tag.suffix == "str") {
-            true => Ok(()),
-            false => {
-                Err(self
-                    .syntax_error(self.line, "YAML's tags are not read; quote a value that begins with !"))
+    /// Returns a scalar as it was written.
+    fn text(&self, node: Spanned<Node>) -> Option<String> {
+        match node.value {
+            Node::Text(text) => Some(text),
+            Node::Literal => {
+                let span = node.defined.span();
+                let written =
+                    self.text.get(span.byte_offset()? as usize..)?.get(..span.byte_len()? as usize)?;
+                Some(written.to_owned())
             }
+            _ => None,
         }
     }
 
-    fn count_expanded_bytes(&mut self, more: usize) -> Result<(), ConfigError> {
-        self.expanded_bytes += more;
-        match self.expanded_bytes > EXPANDED_BYTES_MAX {
-            true => Err(self.syntax_error(
-                self.line,
-                "the file is too large, with what its aliases repeat; use fewer aliases",
-            )),
-            false => Ok(()),
-        }
+    fn parse_error(&self, error: &Error) -> ConfigError {
+        let problem = match error {
+            Error::ExternalMessage { msg, .. } if msg.contains("tab") => {
+                "not valid YAML: indent with spaces".to_owned()
+            }
+            Error::DuplicateMappingKey { .. } => "this key is set twice".to_owned(),
+            Error::MergeValueNotMapOrSeqOfMaps { .. } => "<< takes mappings".to_owned(),
+            Error::UnsupportedTag { .. } | Error::TagNotAllowed { .. } => {
+                "YAML's tags are not read; quote a value that begins with !".to_owned()
+            }
+            Error::Budget { breach: BudgetBreach::Depth { .. }, .. } => {
+                format!("it is nested more than {DEPTH_MAX} levels deep")
+            }
+            Error::Budget { .. } => {
+                "the file is too large, with what its aliases repeat; use fewer aliases".to_owned()
+            }
+            Error::AliasError { .. } => {
+                "an alias can't be resolved, or repeats too much; use fewer aliases".to_owned()
+            }
+            _ => "not valid YAML; check the indentation, and quote values with special characters".to_owned(),
+        };
+        self.syntax_error(error.location().map_or(1, |at| at.line() as usize), &problem)
     }
 
     fn source(&self, line: usize) -> Source {
@@ -248,5 +162,47 @@ impl<'a> Reader<'a> {
 
     fn syntax_error(&self, line: usize, problem: &str) -> ConfigError {
         ConfigError::Syntax { source: self.source(line), problem: problem.to_owned() }
+    }
+}
+
+impl<'de> Deserialize<'de> for Node {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(NodeVisitor)
+    }
+}
+
+struct NodeVisitor;
+
+macro_rules! visit_literals {
+    ($($method:ident: $type:ty),*) => {
+        $(fn $method<E: de::Error>(self, _: $type) -> Result<Node, E> {
+            Ok(Node::Literal)
+        })*
+    };
+}
+
+impl<'de> Visitor<'de> for NodeVisitor {
+    type Value = Node;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a value")
+    }
+
+    visit_literals!(visit_bool: bool, visit_i64: i64, visit_u64: u64, visit_i128: i128, visit_u128: u128, visit_f64: f64);
+
+    fn visit_unit<E: de::Error>(self) -> Result<Node, E> {
+        Ok(Node::Null)
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<Node, E> {
+        Ok(Node::Text(text.to_owned()))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Node, A::Error> {
+        std::iter::from_fn(|| items.next_element().transpose()).collect::<Result<_, _>>().map(Node::List)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Node, A::Error> {
+        std::iter::from_fn(|| entries.next_entry().transpose()).collect::<Result<_, _>>().map(Node::Map)
     }
 }

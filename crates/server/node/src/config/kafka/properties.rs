@@ -52,7 +52,6 @@ fn unescape(text: &str) -> String {
 
 /// Rejects a UTF-8 file if a security setting has a different value in Latin-1, which is how Kafka reads every file.
 pub(in crate::config) fn check_utf8(path: &Path, text: &str) -> Result<(), (Source, String)> {
-    let text = text.trim_start_matches('\u{feff}');
     let for_kafka = read(path, &decode_latin1(text.as_bytes()));
     let differs =
         |(ours, theirs): &(Setting, Setting)| ours.value != theirs.value && is_encoding_sensitive(&ours.key);

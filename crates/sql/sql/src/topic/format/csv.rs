@@ -69,6 +69,8 @@ fn name(index: usize) -> String {
 enum LineError {
     #[error("a header, and no row")]
     Header,
+    #[error("not UTF-8; convert the records with klamm produce --encoding")]
+    NotText,
     #[error("not one line of CSV with {field_count} fields")]
     Malformed { field_count: usize },
 }
@@ -79,8 +81,8 @@ fn parse_cells<'a>(
     count: usize,
     earlier_widths: &[usize],
 ) -> Result<Vec<Cow<'a, str>>, LineError> {
-    match text
-        .and_then(|text| dialect.cells(text))
+    match dialect
+        .cells(text.ok_or(LineError::NotText)?)
         .filter(|cells| cells.len() == count || earlier_widths.contains(&cells.len()))
     {
         Some(cells) if dialect.is_header(&cells) => Err(LineError::Header),

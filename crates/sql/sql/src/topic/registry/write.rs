@@ -220,7 +220,7 @@ impl JsonRewriter<'_> {
                 format!("{{{}}}", members.collect::<Vec<_>>().join(","))
             }),
             (DataType::Binary | DataType::FixedSizeBinary(_), _) => {
-                text().and_then(|hex| from_hex(&hex)).map(|bytes| {
+                text().and_then(|digits| hex::decode(&*digits).ok()).map(|bytes| {
                     let text =
                         if *shape == Shape::Bytes { STANDARD.encode(bytes).into() } else { to_text(&bytes) };
                     Value::from(text).to_string()
@@ -235,8 +235,4 @@ impl JsonRewriter<'_> {
         };
         converted.unwrap_or_else(|| json.to_owned())
     }
-}
-
-fn from_hex(digits: &str) -> Option<Vec<u8>> {
-    (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok()).collect()
 }
