@@ -5,15 +5,10 @@ mod url;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use http::{Method, Request, header};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
+use http::{Method, header};
+use http_body_util::{BodyExt, Limited};
+use reqwest::{Client, redirect::Policy};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde::Deserialize;
@@ -51,7 +46,7 @@ pub struct Login {
 /// minute.
 #[derive(Clone)]
 pub struct RestClient {
-    client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    client: Client,
     /// The scheme, host and port, such as `https://events.prod.svc:8080`.
     base_url: String,
     login: Option<Login>,
@@ -79,15 +74,11 @@ impl RestClient {
                 .expect("ring supports the default versions")
                 .with_root_certificates(roots)
                 .with_no_client_auth();
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(tls)
-            .https_or_http()
-            .enable_http1()
-            .wrap_connector(tcp);
-        Ok(Self { client: Client::builder(TokioExecutor::new()).build(connector), base_url, login })
+        // Brokers are in the same Kubernetes cluster, and only they may get the password.
+        let client = Client::builder().tls_backend_preconfigured(tls).no_proxy().redirect(Policy::none());
+        let client =
+            client.connect_timeout(CONNECT_TIMEOUT).build().expect("the TLS configuration is rustls's");
+        Ok(Self { client, base_url, login })
     }
 
     /// Returns a client that shares this one's connections, but authenticates as another user.
@@ -114,17 +105,27 @@ impl RestClient {
 
     /// Sends a request like `call`, but returns the raw response body, which need not be JSON.
     pub async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Bytes, RestError> {
-        let mut request = Request::builder().method(method).uri(format!("{}{path}", self.base_url));
-        if let Some(Login { user, password }) = &self.login {
-            let encoded = BASE64_STANDARD.encode(format!("{user}:{password}"));
-            request = request.header(header::AUTHORIZATION, format!("Basic {encoded}"));
+        // A URL drops these segments, so the request would be for another resource.
+        if path
+            .split('?')
+            .take(1)
+            .flat_map(|path| path.split('/'))
+            .any(|segment| matches!(segment, "." | ".."))
+        {
+            return Err(RestError::Refused {
+                status: 400,
+                message: "the names . and .. can't be managed".to_owned(),
+            });
         }
-        if body.is_some() {
-            request = request.header(header::CONTENT_TYPE, "application/json");
+        let mut request = self.client.request(method, format!("{}{path}", self.base_url));
+        if let Some(Login { user, password }) = &self.login {
+            request = request.basic_auth(user, Some(password));
+        }
+        if let Some(body) = body {
+            request = request.header(header::CONTENT_TYPE, "application/json").body(body.to_string());
         }
         let exchange = async {
-            let request = request.body(Full::from(body.map(Value::to_string).unwrap_or_default()))?;
-            let (head, body) = self.client.request(request).await?.into_parts();
+            let (head, body) = http::Response::from(request.send().await?).into_parts();
             let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await?.to_bytes();
             Ok::<_, Box<dyn std::error::Error + Send + Sync>>((head.status, body))
         };

@@ -26,23 +26,6 @@ def test_runs_an_image_that_only_the_nodes_have(ns):
     assert ns.pods()[0]["spec"]["imagePullSecrets"] == [{"name": "registry"}]
 
 
-def test_a_cluster_of_an_earlier_operator_keeps_its_pods_and_its_pull_policy(ns):
-    operator = start_operator(ns)
-    cluster = Cluster(ns, replicas=1, image="klamm:latest", **DISKS)
-    cluster.ready()
-    operator.stop()
-    # Operator 0.1.2 wrote neither field, and Kubernetes chose Always.
-    paths = ["/metadata/annotations/klamm.io~1default-pull-policy", "/spec/template/spec/containers/0/imagePullPolicy"]
-    ns.kubectl("patch", "statefulset", "demo-1", "--type=json", "-p", str([{"op": "remove", "path": path} for path in paths]))
-    pods = cluster.pods()
-    operator.start()
-    cluster.change(minReadySeconds=0)
-    cluster.ready()
-    assert cluster.pods() == pods
-    cluster.change(pod={"annotations": {"restart": "1"}})
-    ns.wait("a pod that pulls", lambda: pull_policies(ns) == ["Always"])
-
-
 @pytest.mark.parametrize("source", [pytest.param("ca.crt", marks=pytest.mark.long), "chain", "caSecretName"])
 def test_renews_a_certificate_without_a_restart(ns, source):
     hosts = [f"demo.{ns.name}.svc", f"*.demo-brokers.{ns.name}.svc"]

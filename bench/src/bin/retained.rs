@@ -24,7 +24,7 @@ use klamm_model::{Epoch, FormatLevel, PartitionId, ShardId, TopicId};
 use klamm_partition::{Command, Produce, Reply};
 use klamm_records::ValidBatch;
 use klamm_shard::{Ack, Keep, Partitions, Shard, ShardConfig, grown_file_bytes};
-use klamm_store::{BlobError, BlobInfo, Blobs, Pace, ShardStore, Value};
+use klamm_store::{BlobInfo, Blobs, Pace, ShardStore, StorageError, Value};
 use klamm_store_blobs::BlockCache;
 use klamm_store_file::{FatalHandler, FileStore, Options};
 use klamm_testing::TempDir;
@@ -221,19 +221,19 @@ struct Dropping;
 
 #[async_trait]
 impl Blobs for Dropping {
-    async fn put(&self, _: &str, _: Value) -> Result<(), BlobError> {
+    async fn put(&self, _: &str, _: Value) -> Result<(), StorageError> {
         Ok(())
     }
-    async fn get(&self, name: &str) -> Result<Option<Bytes>, BlobError> {
+    async fn get(&self, name: &str) -> Result<Option<Bytes>, StorageError> {
         self.get_range(name, 0..u64::MAX).await
     }
-    async fn get_range(&self, name: &str, _: Range<u64>) -> Result<Option<Bytes>, BlobError> {
+    async fn get_range(&self, name: &str, _: Range<u64>) -> Result<Option<Bytes>, StorageError> {
         panic!("{name} is read, and this benchmark keeps no batches")
     }
-    async fn list(&self, _: &str) -> Result<Vec<BlobInfo>, BlobError> {
+    async fn list(&self, _: &str) -> Result<Vec<BlobInfo>, StorageError> {
         Ok(Vec::new())
     }
-    async fn delete(&self, _: &[String]) -> Result<(), BlobError> {
+    async fn delete(&self, _: &[String]) -> Result<(), StorageError> {
         Ok(())
     }
 }

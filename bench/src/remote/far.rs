@@ -91,7 +91,7 @@ impl Far {
                 .buffer_unordered(at_a_time)
                 .try_fold(0, async |sum, value| Ok(sum + value.map_or(0, |value| value.len())))
                 .await?;
-            Ok::<_, klamm_store::BlobError>(bytes as f64 / 1e6 / began.elapsed().as_secs_f64())
+            Ok::<_, klamm_store::StorageError>(bytes as f64 / 1e6 / began.elapsed().as_secs_f64())
         };
         self.runtime.block_on(read).map_err(io::Error::other)
     }

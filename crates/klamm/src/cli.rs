@@ -66,7 +66,7 @@ use clap::{
     CommandFactory as _, FromArgMatches as _, Parser, Subcommand,
     error::{ContextKind, ContextValue, ErrorKind},
 };
-use klamm::config::ConfigError;
+use klamm_node::config::ConfigError;
 
 use invalid_value::InvalidValue;
 pub(crate) use remote::ConnectionArgs;

@@ -10,6 +10,8 @@
 //! # }
 //! ```
 //!
-//! All of the library is in the crate `klamm-node`. A program that depends on that one builds none of the command line's libraries.
+//! These items are from the crate `klamm-node`. A program that depends on that one builds none of the command line's libraries.
 
-pub use klamm_node::*;
+#[cfg(feature = "sql")]
+pub use klamm_node::sql;
+pub use klamm_node::{Config, Env, Klamm, StartError, client, embedded};

@@ -13,8 +13,6 @@ pub const CLUSTER_LABEL: &str = "klamm.io/cluster";
 pub const BROKER_LABEL: &str = "klamm.io/broker";
 /// The annotation on a StatefulSet and its pod that holds a hash of the pod template.
 pub const REVISION_ANNOTATION: &str = "klamm.io/revision";
-/// The annotation on a StatefulSet that holds the cluster's image pull policy for a spec without one.
-pub const DEFAULT_PULL_POLICY_ANNOTATION: &str = "klamm.io/default-pull-policy";
 /// The annotation on a PersistentVolumeClaim that holds its membership: `member`, `leaving` or `removed`.
 pub const MEMBERSHIP_ANNOTATION: &str = "klamm.io/membership";
 

@@ -18,7 +18,7 @@ use super::plan::{Decision, Step, plan};
 use super::program::KlammCli;
 use super::spec::{BrokerId, ClusterSpec, ClusterStatus, KlammCluster};
 use super::steps::StepExecutor;
-use super::workload::{StatefulSetBuilder, default_pull_policy};
+use super::workload::StatefulSetBuilder;
 use super::{PassError, config, secrets, services};
 use crate::context::Context;
 use crate::rest::RestError;
@@ -61,7 +61,6 @@ pub async fn run(
         variables,
         env_secret_hash: secrets.env_hash.clone(),
         ca_key: secrets.tls.as_ref().map(|tls| tls.ca_key),
-        default_pull_policy: default_pull_policy(found.values().find_map(|one| one.set.as_ref())),
     };
 
     let ids = found
@@ -141,7 +140,7 @@ async fn fetch_overview(context: &Context, names: &ClusterNames) -> Result<Overv
     Ok(rest.get("/api/v1/overview").await?)
 }
 
-/// Asks the cluster whether a broker may stop now. Releases up to 0.1.3 lack the route, and only the overview decides for them.
+/// Asks the cluster whether a broker may stop now.
 async fn find_stop_blocker(
     context: &Context,
     names: &ClusterNames,
@@ -152,10 +151,7 @@ async fn find_stop_blocker(
         blockers: Vec<String>,
     }
     let rest = connect(context, &names.namespace, &names.cluster).await?;
-    match rest.get::<MayStop>(&format!("/api/v1/brokers/{id}/may-stop")).await {
-        Err(RestError::Refused { status: 404, .. }) => Ok(None),
-        response => Ok(response?.blockers.into_iter().next()),
-    }
+    Ok(rest.get::<MayStop>(&format!("/api/v1/brokers/{id}/may-stop")).await?.blockers.into_iter().next())
 }
 
 fn reject_foreign_volume_claims(names: &ClusterNames, found: &ObjectsByBroker) -> Result<(), PassError> {

@@ -301,7 +301,7 @@ impl Planner<'_> {
         if let Some(decision) = self.await_brokers(&awaited).or_else(|| self.await_overview()) {
             return Some(decision);
         }
-        // A pod's readiness may be 15 s stale, so check the cluster's own view too. Brokers of older releases are reported as `unknown`.
+        // A pod's readiness may be 15 s stale, so check the cluster's own view too. A broker without metrics is reported as `unknown`.
         if let Some(id) =
             expected.iter().find(|id| !matches!(self.registered_state(**id), Some("ready" | "unknown")))
         {

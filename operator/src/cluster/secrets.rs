@@ -126,7 +126,7 @@ async fn read_or_generate(
     }
     let mut random = [0; 20];
     SystemRandom::new().fill(&mut random).expect("the system has random bytes");
-    let value: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
+    let value = hex::encode(random);
     let mut values = BTreeMap::from([(key.to_owned(), value.clone())]);
     if name == names.admin_secret() {
         values.insert("username".to_owned(), ADMIN_USER.to_owned());

@@ -10,9 +10,7 @@ use kube::ResourceExt;
 use serde_json::{Value, json};
 
 use super::connection::ADMIN_USER;
-use super::names::{
-    ClusterNames, DEFAULT_PULL_POLICY_ANNOTATION, HTTP_PORT, KAFKA_PORT, PEER_PORT, REVISION_ANNOTATION,
-};
+use super::names::{ClusterNames, HTTP_PORT, KAFKA_PORT, PEER_PORT, REVISION_ANNOTATION};
 use super::spec::{BrokerId, ClusterSpec};
 
 const VOLUME_DIRECTORY: &str = "/var/lib/klamm";
@@ -34,8 +32,6 @@ pub struct StatefulSetBuilder<'a> {
     pub env_secret_hash: Option<String>,
     /// The Secret key that holds the trusted certificates, if the cluster has TLS.
     pub ca_key: Option<&'static str>,
-    /// The image pull policy if the spec has none.
-    pub default_pull_policy: String,
 }
 
 /// A broker's desired StatefulSet, and the hash of its pod template.
@@ -47,17 +43,7 @@ pub struct DesiredStatefulSet {
 /// Returns the first 16 hex digits of the SHA-256 digest.
 pub fn short_sha256(bytes: &[u8]) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, bytes);
-    digest.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// Returns a cluster's default image pull policy, given any of its StatefulSets.
-///
-/// Operators up to 0.1.2 left the choice to Kubernetes. Their clusters keep it, since they may rely on each restart pulling `latest`.
-pub fn default_pull_policy(set: Option<&StatefulSet>) -> String {
-    let recorded = set.and_then(|set| set.annotations().get(DEFAULT_PULL_POLICY_ANNOTATION));
-    let current =
-        || set?.spec.as_ref()?.template.spec.as_ref()?.containers.first()?.image_pull_policy.as_ref();
-    recorded.or_else(current).map_or("IfNotPresent", String::as_str).to_owned()
+    hex::encode(&digest.as_ref()[..8])
 }
 
 impl StatefulSetBuilder<'_> {
@@ -70,12 +56,10 @@ impl StatefulSetBuilder<'_> {
         template["metadata"]["annotations"][REVISION_ANNOTATION] = json!(revision);
         // The default is not part of the revision, so that an upgrade of the operator restarts no broker.
         if let policy @ Value::Null = &mut template["spec"]["containers"][0]["imagePullPolicy"] {
-            *policy = json!(self.default_pull_policy);
+            *policy = json!("IfNotPresent");
         }
         let mut metadata = self.names.metadata(&self.names.stateful_set(id), Some(id));
-        metadata["annotations"] = json!({
-            REVISION_ANNOTATION: revision, DEFAULT_PULL_POLICY_ANNOTATION: self.default_pull_policy,
-        });
+        metadata["annotations"] = json!({ REVISION_ANNOTATION: revision });
         let stateful_set = json!({
             "apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": metadata,
             "spec": {
@@ -298,7 +282,6 @@ mod tests {
             variables: config_env_vars(&spec, &[]).unwrap(),
             env_secret_hash: None,
             ca_key: Some("ca.crt"),
-            default_pull_policy: default_pull_policy(None),
         };
         workload.stateful_set_for(3, &[]).revision
     }

@@ -61,7 +61,7 @@ pub async fn load_password(
 fn generate_password() -> String {
     let mut bytes = [0; 20];
     SystemRandom::new().fill(&mut bytes).expect("the system has randomness");
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(bytes)
 }
 
 fn read_password(secret: &Secret, key: &str) -> Result<StoredPassword, NotReadyReason> {

@@ -123,7 +123,7 @@ def test_files_become_tables(broker, page):
         return page.evaluate(call, [name, list(data), options])["warnings"]
 
     sheet = "Preise;;\r\n;;\r\nplz;Ort;preis\r\n01067;Köln;1.234,5\r\n20095;\"a\r\nb\";2\r\n"
-    for name, data in [("a.CSV", sheet.encode("cp1252")), ("a.txt", sheet.encode("utf-16")), ("a.csv.gz", gzip.compress(sheet.encode()))]:
+    for name, data in [("a.CSV", sheet.encode("utf-8-sig")), ("a.txt", sheet.encode("utf-16")), ("a.csv.gz", gzip.compress(sheet.encode()))]:
         assert any("title rows" in warning for warning in load(name, data, replace=True))
         assert sql(page, "SELECT plz, Ort, preis FROM t") == [("01067", "Köln", 1234.5), ("20095", "a\r\nb", 2)]
     # Two delimiters fit, so csv-nose runs.

@@ -89,8 +89,6 @@ def test_each_form_gives_the_clean_result(broker):
         ("named.csv", spelled(["1'234.5", "\u22120.25", "7"], ["31 Jan 2026", "February 1, 2026", ""]), ""),
         ("french.csv", spelled(["1\u202f234,5", "-0,25", "7"], ["31/01/2026", "01/02/2026", ""], delimiter=";"), ""),
         ("unicode.txt", written(delimiter="\t").encode("utf-16"), ""),
-        ("unmarked.csv", CLEAN.encode("utf-16-be"), ""),
-        ("ansi.csv", german.encode("cp1252"), "Windows-1252"),
         ("title.csv", "Prices, by city\n\n" + german, "title rows .*: 1, .*Prices"),
         ("padded.csv", written(padded, delimiter=";"), "title rows.*\n.*empty cells.*: 2"),
         ("blank.csv", "\n" + CLEAN.replace("31\n", "31\n\n") + "\n", ""),
@@ -103,6 +101,15 @@ def test_each_form_gives_the_clean_result(broker):
         rows, warnings = ask(broker, f"SELECT * FROM {save(broker, name, form)}")
         assert (name, rows) == (name, expected)
         assert re.search(warning or "^$", warnings), (name, warnings)
+
+
+@pytest.mark.parametrize("encoding", ["windows-1252", "windows-1250", "koi8-r", "shift_jis", "utf-16le", "utf-16be"])
+def test_an_encoding_is_named_and_never_guessed(broker, encoding):
+    city = {"windows-1252": "Köln", "windows-1250": "Łódź", "koi8-r": "Омск", "shift_jis": "東京"}.get(encoding, "Ulm")
+    file = save(broker, f"{encoding}.csv", f"city,n\n{city},1\n".encode(encoding))
+    with pytest.raises(Refused, match="state the encoding"):
+        broker.sql(f"SELECT * FROM {file}")
+    assert broker.sql(f"SELECT * FROM read_csv({file}, encoding => '{encoding}')") == [(city, 1)]
 
 
 def test_clean_files_keep_their_header(broker):
@@ -207,7 +214,7 @@ def test_late_values_and_line_breaks_in_a_large_file(broker):
     )
     query = "SELECT count(*) AS n, min(zip) AS zip, sum(price) AS price, sum(length(note)) AS signs, max(note) AS note FROM "
     expected = judge(query + f"read_csv({save(broker, 'large.csv', written(rows))}, sample_size = -1)")
-    for name, data in [("large.csv", written(rows)), ("ansi.csv.gz", gzip.compress(written(rows).encode("cp1252"), 0))]:
+    for name, data in [("large.csv", written(rows)), ("wide.csv.gz", gzip.compress(written(rows).encode("utf-16"), 0))]:
         assert broker.objects(query + save(broker, name, data)) == expected
     broker.sql(f"CREATE TABLE large AS SELECT * FROM {save(broker, 'copied.csv', written(rows))}")
     assert broker.sql("SELECT zip, price, column_5 FROM large WHERE n < 0") == [("01067", 0.5, "late")]
@@ -297,11 +304,12 @@ def test_external_tables(broker):
 
 def test_csv_topics_have_dialects(broker):
     lines = "city;price\nKöln;1.234,5\nUlm;2,25\n"
-    for topic, data in [("marked", lines.encode("utf-8-sig")), ("ansi", lines.encode("cp1252"))]:
+    for topic, encoding in [("marked", "utf-8-sig"), ("ansi", "cp1252")]:
         broker.klamm("topic", "create", topic, "-p", "1", "-c", "klamm.sql.format=csv")
-        broker.klamm("produce", topic, "--encoding=binary", save(broker, "lines", data).strip("'"))
-        rows, warnings = ask(broker, f"SELECT min(column_1) AS city, sum(column_2) AS total FROM {topic}")
-        assert rows == [{"city": "Köln", "total": 1236.75}] and "offset 0: a header" in warnings
+        broker.klamm("produce", topic, "--encoding=binary", save(broker, "lines", lines.encode(encoding)).strip("'"))
+    rows, warnings = ask(broker, "SELECT min(column_1) AS city, sum(column_2) AS total FROM marked")
+    assert rows == [{"city": "Köln", "total": 1236.75}] and "offset 0: a header" in warnings
+    assert "not UTF-8" in broker.sql("SELECT _decode_error FROM ansi WHERE _offset = 1")[0][0]
     broker.sql("CREATE TABLE prices (city TEXT, price DOUBLE) WITH (format = 'csv', topic = 'marked')")
     broker.sql("INSERT INTO prices (city, price) VALUES ('Hof', 1.125)")
     assert broker.sql("SELECT _value, price FROM prices WHERE _offset > 1 ORDER BY _offset") == [("Ulm;2,25", 2.25), ("Hof;1,125", 1.125)]

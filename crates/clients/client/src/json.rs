@@ -30,7 +30,11 @@ const RECORD_FIELDS: &[&str] = &[
     "headers_base64",
 ];
 
-/// The reason why a JSON text is not a record. The public functions return only its message, because their signatures are released.
+/// The reason why a JSON text is not a record.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub struct InvalidRecord(ParseError);
+
 #[derive(Debug, thiserror::Error)]
 enum ParseError {
     #[error("not JSON: {}", .0.to_string().replace(" at line 1 column ", " at column "))]
@@ -60,16 +64,10 @@ enum ParseError {
 /// The name of one of the [`RECORD_FIELDS`].
 type FieldName = &'static str;
 
-/// Like [`parse`], for JSON that a program has built. Prefer `parse` for text: parsing into a [`Value`] loses digits and the order of
-/// fields.
-pub fn read(value: &Value) -> Result<(Record, Option<i32>), String> {
-    parse(value.to_string().as_bytes())
-}
-
 /// Parses a record, and the partition if the JSON has one. The topic and offset are ignored, so the output of `consume --json` is valid
 /// input.
-pub fn parse(json: &[u8]) -> Result<(Record, Option<i32>), String> {
-    parse_record(json).map_err(|error| error.to_string())
+pub fn parse(json: &[u8]) -> Result<(Record, Option<i32>), InvalidRecord> {
+    parse_record(json).map_err(InvalidRecord)
 }
 
 fn parse_record(json: &[u8]) -> Result<(Record, Option<i32>), ParseError> {
@@ -226,6 +224,10 @@ mod tests {
 
     use super::*;
 
+    fn read(value: &Value) -> Result<(Record, Option<i32>), String> {
+        parse(value.to_string().as_bytes()).map_err(|error| error.to_string())
+    }
+
     #[test]
     fn records_round_trip() {
         let check = |key: Option<&'static [u8]>, value: Option<&'static [u8]>| {
@@ -258,8 +260,8 @@ mod tests {
 
     #[test]
     fn ambiguous_text_is_refused() {
-        assert!(parse(br#"{"value":1,"value":2}"#).unwrap_err().contains("twice"));
-        assert!(parse(br#"{"value":"\ud800"}"#).unwrap_err().contains("value_base64"));
+        assert!(parse(br#"{"value":1,"value":2}"#).unwrap_err().to_string().contains("twice"));
+        assert!(parse(br#"{"value":"\ud800"}"#).unwrap_err().to_string().contains("value_base64"));
     }
 
     #[test]

@@ -9,19 +9,19 @@ use std::{
 };
 
 use clap::{ArgGroup, Args, Subcommand};
-use klamm::{Env, config::Kind};
 use klamm_backup::{
     Archive, CreateOptions, EncryptionKey, InvalidEncryptionKey, Progress, PrunePolicy, RestoreOptions,
     Summary, TopicChoice, TopicRestoreOptions,
 };
 use klamm_env::{OpenMode, Umask};
+use klamm_node::{Env, config::Kind};
 use serde_json::{Value, json};
 
 use super::{
     CliError, ConnectionArgs, InvalidValue, datetime,
     listing::{OutputArgs, OutputFormat, OutputTable, print, print_json},
     say::{plural, print_stderr},
-    text, units,
+    units,
 };
 
 /// The interval at which new notes and the progress are polled.

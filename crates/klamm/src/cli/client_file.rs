@@ -3,14 +3,14 @@
 
 use std::path::Path;
 
-use klamm::{
+use klamm_api::mirror::{AWS_MSK_IAM, Sasl, Secret, Source, Tls, TokenEndpoint};
+use klamm_node::{
     Env,
     config::{
         decode,
         kafka::{ClientFile, KerberosLogin, TokenLogin},
     },
 };
-use klamm_api::mirror::{AWS_MSK_IAM, Sasl, Secret, Source, Tls, TokenEndpoint};
 use klamm_text_files::printable;
 use klamm_tls::{
     KeyPair, Passwords, Role, StoreError, decrypt_key, open_key_store, open_trust_store, rewrap_pem,

@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use klamm::{
+use klamm_client::{ConfigChange, ConfigOwner};
+use klamm_node::{
     Config, Env,
     config::{ConfigError, Format, KEYS, decode, kafka},
     storage::check_plan,
 };
-use klamm_client::{ConfigChange, ConfigOwner};
 use serde_json::json;
 
 use super::{

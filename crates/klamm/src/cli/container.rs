@@ -8,14 +8,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use klamm::{
+use klamm_env::Disk;
+use klamm_node::{
     Config,
     config::{
         ConfigError, Format, Inputs, Source, decode,
         kafka::{Container, Fate},
     },
 };
-use klamm_env::Disk;
 
 const KAFKA_ENV_VARIABLE: &str = "KLAMM_KAFKA_ENV";
 /// The paths at which Apache Kafka's and Bitnami's images look for a mounted `server.properties`.

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, io::ErrorKind, path::PathBuf};
 
 use clap::Subcommand;
-use klamm::Env;
 use klamm_env::Umask;
+use klamm_node::Env;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

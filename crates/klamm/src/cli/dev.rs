@@ -3,13 +3,13 @@
 use std::{io::Write as _, time::Duration};
 
 use clap::Args;
-use klamm::{
+use klamm_env::WatchedProcess;
+use klamm_node::{
     Config, Env,
     client::NewTopic,
     config::{ConfigError, Fit},
     dev::{DevCluster, DevEvent, DevOptions, DevState},
 };
-use klamm_env::WatchedProcess;
 
 use super::{
     CliError, InvalidValue, ServeArgs, log, parse_config, parse_key_value, serve,

@@ -3,13 +3,13 @@
 use std::{fmt, io::IoSlice, path::Path, process::Stdio, time::Duration};
 
 use clap::Args;
-use klamm::{
+use klamm_client::{Client, Options};
+use klamm_env::{BLOCK_BYTES, OpenMode};
+use klamm_node::{
     Config, Env,
     config::{Door, Fit},
     storage,
 };
-use klamm_client::{Client, Options};
-use klamm_env::{BLOCK_BYTES, OpenMode};
 use tokio::time::timeout;
 
 use super::{CliError, ConnectionArgs, ServeArgs, listing::print, say::plural};
@@ -248,7 +248,7 @@ async fn measure_sync_latency(env: &Env, folder: &Path) -> std::io::Result<Durat
 /// Checks the expiry dates of the configured certificates.
 async fn check_certificates(env: &Env, config: &Config) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for (file, expires) in klamm::certificate_expiries(env, config).await {
+    for (file, expires) in klamm_node::certificate_expiries(env, config).await {
         let (severity, message) =
             match expires.map(|at_s| (at_s - env.clock.wall_ms() / 1000).div_euclid(SECONDS_PER_DAY)) {
                 Err(error) => (Severity::Bad, error.cause().to_owned()),

@@ -197,11 +197,11 @@ async fn find_catalog_url(client: &Client) -> Option<String> {
             Some(("" | "0.0.0.0" | "[::]", port)) => (broker.address.rsplit_once(':')?.0, port),
             Some(address) => address,
         };
-        let config = klamm::Config {
+        let config = klamm_node::Config {
             listen: value("listen").to_owned(),
             listener_security_protocol_map: value("listener.security.protocol.map").to_owned(),
             http_ssl: value("http.ssl").to_owned(),
-            ..klamm::Config::default()
+            ..klamm_node::Config::default()
         };
         let scheme = config.http_scheme(value("http"));
         return Some(format!(

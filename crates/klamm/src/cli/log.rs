@@ -11,7 +11,7 @@ use std::{
     sync::OnceLock,
 };
 
-use klamm::Config;
+use klamm_node::Config;
 use tracing::Dispatch;
 use tracing_subscriber::{
     EnvFilter, Layer, Registry,

@@ -8,10 +8,10 @@ mod status;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use klamm::Env;
 use klamm_api::mirror::{
     DEFAULT_NAME, Error, FailureKind, InvalidName, MirrorClient, Verification, check_name,
 };
+use klamm_node::Env;
 use serde_json::{Value, json};
 
 use self::report::printable;

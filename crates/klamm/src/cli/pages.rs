@@ -4,7 +4,7 @@ use std::{io::Write as _, path::PathBuf};
 
 use clap::{Args, Command};
 use clap_complete::Shell;
-use klamm::Env;
+use klamm_node::Env;
 
 use super::{CliError, listing::print};
 

@@ -6,8 +6,8 @@ use std::{
     time::Duration,
 };
 
-use klamm::Env;
 use klamm_env::Backoff;
+use klamm_node::Env;
 use klamm_text_files::printable;
 
 /// The delay between polls. It starts short, so that the command returns soon after short work.

@@ -122,7 +122,7 @@ pub(super) async fn run(command: QuotaCommand, remote: &ConnectionArgs) -> Resul
                     "specify a quota: --produce, --fetch, --requests, --mutations or --connections",
                 ));
             }
-            client.alter_quotas(&owner.owner(), &changes, klamm::client::Effect::Apply).await?;
+            client.alter_quotas(&owner.owner(), &changes, klamm_node::client::Effect::Apply).await?;
             print("quotas changed\n")
         }
         QuotaCommand::Delete { owner } => {
@@ -132,7 +132,7 @@ pub(super) async fn run(command: QuotaCommand, remote: &ConnectionArgs) -> Resul
                 .alter_quotas(
                     &owner,
                     &all.map(|quota| (quota, None)).collect::<Vec<_>>(),
-                    klamm::client::Effect::Apply,
+                    klamm_node::client::Effect::Apply,
                 )
                 .await?;
             print("quotas removed\n")

@@ -3,8 +3,8 @@
 use std::str::FromStr;
 
 use clap::Args;
-use klamm::config::Kind;
 use klamm_copy::{Moment, RecordRange, Start};
+use klamm_node::config::Kind;
 
 use super::{CliError, InvalidValue, datetime, units};
 

@@ -3,7 +3,7 @@
 use std::io::{IsTerminal as _, Write as _};
 
 use clap::Args;
-use klamm::{
+use klamm_node::{
     Env,
     recovery::{self, Repair},
 };

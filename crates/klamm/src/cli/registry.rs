@@ -3,7 +3,7 @@
 use std::{env, path::PathBuf};
 
 use clap::{Args, ValueEnum};
-use klamm::Env;
+use klamm_node::Env;
 use klamm_registry_client::{Error, RegistryClient};
 use klamm_schema::Side;
 

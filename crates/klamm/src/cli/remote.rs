@@ -9,8 +9,8 @@ use std::{
 };
 
 use clap::Args;
-use klamm::Env;
 use klamm_client::{ApiKey, Client, CredentialSource, Initiator, Login, Options, TokenSource};
+use klamm_node::Env;
 use klamm_security::Mechanism;
 use klamm_tls::{Connector, Identity, KeyPair, Trust};
 

@@ -3,11 +3,11 @@
 use std::{ffi::OsString, fmt::Write as _, io::Write as _, path::PathBuf, time::Duration};
 
 use clap::Args;
-use klamm::{
+use klamm_env::Disk;
+use klamm_node::{
     Config, Env, Klamm, Seed,
     config::{ConfigError, Fit, Flag, Inputs, KEYS, LISTENER_KEYS, decode, variable_of},
 };
-use klamm_env::Disk;
 
 use super::{
     CliError, container, log, parse_key_value,

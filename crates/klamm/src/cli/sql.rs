@@ -15,7 +15,7 @@ use std::{
 
 use clap::Args;
 use futures_util::FutureExt as _;
-use klamm::sql::{DatabaseEngine, DbConfig};
+use klamm_node::sql::{DatabaseEngine, DbConfig};
 use klamm_sql::{Error, Limits, Renderer, ResultFormat, Session, Statement, TransactionStatus, terminal};
 use tokio::{io::AsyncReadExt as _, time::timeout};
 

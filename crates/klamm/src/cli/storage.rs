@@ -4,7 +4,7 @@ mod cost;
 mod estimate;
 
 use clap::{Args, Subcommand};
-use klamm::{Env, storage};
+use klamm_node::{Env, storage};
 use serde_json::json;
 
 use super::{

@@ -4,7 +4,7 @@ use klamm_env::Env;
 
 use std::path::PathBuf;
 
-use klamm::{Config, config::KEYS};
+use klamm_node::{Config, config::KEYS};
 
 use super::*;
 

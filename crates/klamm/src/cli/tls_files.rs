@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use klamm::Env;
+use klamm_node::Env;
 use klamm_tls::{KeyPair, Passwords, Role, StoreError, decrypt_key, open_key_store, open_trust_store};
 
 use super::CliError;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use klamm::config::{Kind, Value};
+use klamm_node::config::{Kind, Value};
 
 use super::InvalidValue;
 

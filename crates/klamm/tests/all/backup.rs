@@ -17,7 +17,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use klamm::{
+use klamm_node::{
     Env,
     client::{Client, Options},
     protocol::{

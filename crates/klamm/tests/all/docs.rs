@@ -2,7 +2,7 @@
 
 use std::{env, fs};
 
-use klamm::config::{KEYS, Key, Kind, LISTENER_KEYS};
+use klamm_node::config::{KEYS, Key, Kind, LISTENER_KEYS};
 
 use crate::common::pages::check_page;
 
@@ -84,6 +84,7 @@ fn values(kind: Kind) -> String {
     match kind {
         Kind::Int { min, max } => range(min, max),
         Kind::Bytes { min, max } => format!("size, {}", range(min, max)),
+        Kind::Float { max } => format!("0 to {max}, with a fraction"),
         Kind::Millis { min, max } => format!("duration, {}", range(min, max)),
         Kind::Address => "HOST:PORT".to_owned(),
         Kind::Optional(inner) => format!("{}, or empty", values(*inner)),

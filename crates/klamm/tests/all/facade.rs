@@ -46,7 +46,7 @@ async fn several_brokers_in_one_process() {
     assert_eq!((first.topic_count(), second.topic_count()), (1, 2));
 
     let taken = Klamm::start(config(&two), Env::os()).await.err().expect("the folder is in use");
-    assert!(matches!(taken, StartError::Store(klamm::StoreError::Folder(_))), "{taken}");
+    assert!(matches!(taken, StartError::Store(klamm_node::StoreError::Folder(_))), "{taken}");
     second.stop().await;
     let second = Klamm::start(config(&two), Env::os()).await.unwrap();
     assert_eq!(second.topic_count(), 2, "what was made is there again");

@@ -1,6 +1,6 @@
 //! `/api/v1/groups` with share groups, streams groups, groups of the consumer protocol, and groups whose members are not consumers.
 
-use klamm::protocol::{
+use klamm_node::protocol::{
     Blob, JoinGroupRequest, SyncGroupRequest, join_group::JoinGroupRequestProtocol,
     sync_group::SyncGroupRequestAssignment,
 };

@@ -4,7 +4,7 @@ mod transactions;
 
 use std::{collections::BTreeSet, fs};
 
-use klamm::protocol::InitProducerIdRequest;
+use klamm_node::protocol::InitProducerIdRequest;
 use klamm_testing::{Broker, Launched, command, eventually, free_address, wait_until};
 
 use crate::{

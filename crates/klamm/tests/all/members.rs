@@ -3,7 +3,7 @@
 
 use std::net::TcpStream;
 
-use klamm::protocol::{
+use klamm_node::protocol::{
     AlterShareGroupOffsetsRequest, ConsumerGroupHeartbeatRequest, ShareAcknowledgeRequest, ShareFetchRequest,
     ShareGroupHeartbeatRequest, Uuid,
     alter_share_group_offsets::{AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic},

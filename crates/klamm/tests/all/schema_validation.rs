@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use klamm::{
+use klamm_node::{
     Env,
     client::{Client, Options},
     protocol::{

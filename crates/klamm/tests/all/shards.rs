@@ -2,7 +2,7 @@
 
 use std::{fs, time::Duration};
 
-use klamm::{
+use klamm_node::{
     Config, Env, Klamm,
     client::{At, Client, Isolation, NewTopic, Origin, Producer, ProducerOptions, Record, TopicPartition},
     config::{Flag, Inputs},
@@ -58,7 +58,7 @@ impl Site {
         let (config, env) = (self.config(settings), Env::os());
         let salvage = async {
             loop {
-                match Box::pin(klamm::recovery::salvage(&config, &env)).await {
+                match Box::pin(klamm_node::recovery::salvage(&config, &env)).await {
                     Err(error) if error.to_string().contains("in use") => {
                         sleep(Duration::from_millis(10)).await
                     }

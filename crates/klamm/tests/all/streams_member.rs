@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use klamm::protocol::{
+use klamm_node::protocol::{
     OffsetCommitRequest, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
     offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
     streams_group_heartbeat::{Endpoint, Subtopology, TopicInfo, Topology},

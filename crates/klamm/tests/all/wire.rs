@@ -5,7 +5,7 @@ use std::{
     net::TcpStream,
 };
 
-use klamm::protocol::{Decode as _, Decoder, Request, decode_response_header, encode_request_frame};
+use klamm_node::protocol::{Decode as _, Decoder, Request, decode_response_header, encode_request_frame};
 use klamm_testing::Broker;
 
 /// Sends a request on a new connection, and returns the response. Returns `None` if the broker closes the connection.

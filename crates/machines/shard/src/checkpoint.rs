@@ -20,7 +20,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, future::try_join, stream};
 use klamm_machine::{Corrupt, Machine, PayloadReader, PayloadWriter, SnapshotPair};
 use klamm_model::{Epoch, FormatLevel, Slot};
-use klamm_store::{EntryHash, Key, SnapshotError, Snapshots};
+use klamm_store::{EntryHash, Key, Snapshots, StorageError};
 
 use self::chunks::SaveTarget;
 pub(crate) use self::{
@@ -77,7 +77,7 @@ pub(crate) struct RollPoint<M> {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LoadError {
     #[error(transparent)]
-    Store(#[from] SnapshotError),
+    Store(#[from] StorageError),
     #[error(transparent)]
     Corrupt(#[from] Corrupt),
 }
@@ -219,7 +219,7 @@ impl Checkpoint {
         epoch: Epoch,
         previous: Option<&Self>,
         store: &dyn Snapshots,
-    ) -> Result<Self, SnapshotError> {
+    ) -> Result<Self, StorageError> {
         let stored_names: BTreeSet<String> = store.list().await?.into_iter().collect();
         let previous_chunks = previous
             .into_iter()
@@ -255,7 +255,7 @@ impl Checkpoint {
     }
 
     /// Deletes the chunks of this and earlier epochs that this checkpoint does not refer to.
-    pub(crate) async fn sweep(&self, store: &dyn Snapshots) -> Result<(), SnapshotError> {
+    pub(crate) async fn sweep(&self, store: &dyn Snapshots) -> Result<(), StorageError> {
         sweep(store, |epoch| epoch <= self.epoch, &self.names().collect()).await
     }
 }
@@ -266,7 +266,7 @@ pub(crate) async fn delete_chunks_of_earlier_epochs(
     store: &dyn Snapshots,
     epoch: Epoch,
     referenced: &BTreeSet<String>,
-) -> Result<(), SnapshotError> {
+) -> Result<(), StorageError> {
     sweep(store, |other| other < epoch, referenced).await
 }
 
@@ -274,7 +274,7 @@ async fn sweep(
     store: &dyn Snapshots,
     includes_epoch: impl Fn(Epoch) -> bool,
     referenced: &BTreeSet<String>,
-) -> Result<(), SnapshotError> {
+) -> Result<(), StorageError> {
     let mut names = store.list().await?;
     names.retain(|name| parse_chunk_epoch(name).is_some_and(&includes_epoch) && !referenced.contains(name));
     let deletions = stream::iter(names).map(|name| async move { store.delete(&name).await });

@@ -11,7 +11,7 @@ use futures_util::{
 use klamm_env::{Backoff, LogLimit};
 use klamm_machine::Machine;
 use klamm_model::{ShardId, Slot};
-use klamm_store::{Merge, MergeKind, SegmentError, SegmentId, SegmentInfo, Segments, ShardStore};
+use klamm_store::{Item, Merge, MergeKind, SegmentId, SegmentInfo, Segments, ShardStore, StorageError};
 use tokio::{
     sync::{Semaphore, oneshot},
     time::Sleep,
@@ -24,11 +24,11 @@ const CLEANER_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(2));
 
 /// The result of a cleaner job.
 pub(crate) enum CleanerOutcome {
-    Deleted(Result<(), SegmentError>),
-    Merged(Merge, Result<Option<SegmentInfo>, SegmentError>),
+    Deleted(Result<(), StorageError>),
+    Merged(Merge, Result<Option<SegmentInfo>, StorageError>),
     Combined(Merge, Option<SegmentInfo>),
     Reordered(Merge, Option<SegmentInfo>),
-    Swept(Result<(), SegmentError>),
+    Swept(Result<(), StorageError>),
     BackoffElapsed,
 }
 
@@ -157,7 +157,7 @@ impl SegmentCleaner {
                     CleanerOutcome::Reordered(merge, info)
                 }
                 // Deletions and merges are urgent now, so the cleaner neither backs off nor cancels them.
-                Err(SegmentError::Full(_)) => CleanerOutcome::BackoffElapsed,
+                Err(StorageError::Full(_)) => CleanerOutcome::BackoffElapsed,
                 failed => CleanerOutcome::Merged(merge, failed),
             }
         };
@@ -228,11 +228,11 @@ impl SegmentCleaner {
                     tracing::info!(shard = self.shard.0, segments, bytes, merges, "segments merged");
                 }
             }
-            CleanerOutcome::Merged(_, Err(SegmentError::TooNew { id, what })) => {
+            CleanerOutcome::Merged(_, Err(StorageError::TooNew(Item::Segment(id), what))) => {
                 tracing::error!(shard = self.shard.0, segment = %id, "{what}; the segment is not merged");
                 view.merge_failed(Some(id));
             }
-            CleanerOutcome::Merged(_, Err(SegmentError::Damaged { id, what })) => {
+            CleanerOutcome::Merged(_, Err(StorageError::Damaged(Item::Segment(id), what))) => {
                 tracing::error!(shard = self.shard.0, segment = %id,
                     "{what}; the segment is not merged until the next start. Its other batches can be read. Restore it from a \
                      backup, or delete the partition's records up to there (kafka-delete-records)");
@@ -245,7 +245,7 @@ impl SegmentCleaner {
         }
     }
 
-    fn log_and_back_off(&mut self, message: &str, error: &SegmentError, now: Duration) {
+    fn log_and_back_off(&mut self, message: &str, error: &StorageError, now: Duration) {
         if self.failure_log_limit.allows(now) {
             tracing::warn!(shard = self.shard.0, %error, "{message}");
         }

@@ -2,7 +2,9 @@
 
 use klamm_machine::{Machine, PayloadReader, Record, ReplayContext};
 use klamm_model::{Bug, Epoch, Slot, planted};
-use klamm_store::{Entry, EntryKind, Fault, Head, ReadError, ShardStore, Tail, entry::HEADER_BYTES, flatten};
+use klamm_store::{
+    Entry, EntryKind, Fault, Head, ShardStore, StorageError, Tail, entry::HEADER_BYTES, flatten,
+};
 
 use crate::{
     Evidence,
@@ -81,7 +83,7 @@ impl<M: Machine> Follower<M> {
         let before = self.next;
         let is_trimmed = match self.read().await {
             // The owner made a checkpoint, and trimmed its journal.
-            Err(RecoverError::Read(ReadError::Trimmed { .. })) => true,
+            Err(RecoverError::Read(StorageError::Trimmed { .. })) => true,
             // The owner may have trimmed the next entry before this follower saw it, which looks like the end of the journal.
             Ok(()) if self.next == before => {
                 self.store.journal.head().await?.is_some_and(|head| head.slot > before)
@@ -102,7 +104,7 @@ impl<M: Machine> Follower<M> {
         while self.next < end {
             match self.replay_next_entries(1).await {
                 Ok(Some(_)) => {}
-                Ok(None) | Err(RecoverError::Read(ReadError::Trimmed { .. })) => {
+                Ok(None) | Err(RecoverError::Read(StorageError::Trimmed { .. })) => {
                     return self.advance().await;
                 }
                 Err(error) => return Err(FollowError::new(error)),
@@ -168,7 +170,7 @@ impl<M: Machine> Follower<M> {
         // These entries are never read again, so let the store release them from memory.
         let read =
             self.store.segments.begin(Epoch(0), self.next, Box::pin(futures_util::stream::empty())).await;
-        read.map_err(|error| ReadError::Io(error.to_string()))?;
+        read.map_err(StorageError::no_response)?;
         Ok(Some(bytes))
     }
 }

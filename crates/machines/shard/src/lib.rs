@@ -40,7 +40,7 @@ pub use inspection::{ShardInspection, inspect, inspect_partitions};
 pub use klamm_store::HeldCounts;
 pub use klamm_store::Lifetime;
 pub use klamm_store::{
-    Admission, BlobError, DriverError, Keep, Replication, ShardStore, StagedLocation, Staging, StagingWriter,
+    Admission, Keep, Replication, ShardStore, StagedLocation, Staging, StagingWriter, StorageError,
 };
 pub use partitions::{
     ChangeTracker, Compacted, CompactionPlan, DamageCheckStep, DirtyStats, EraseError, Fetched, LiveOffsets,

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_machine::{Corrupt, Machine, PayloadReader, Record, ReplayContext};
 use klamm_model::{Bug, Epoch, Slot, planted};
 use klamm_store::{
-    AcquireError, Claim, CompressedSegment, Entry, EntryKind, Fault, Journal, Key, Ownership, SegmentError,
-    ShardStore, SnapshotError, Tail, acquire_checked, flatten,
+    AcquireError, Claim, CompressedSegment, Entry, EntryKind, Fault, Item, Journal, Key, Ownership,
+    ShardStore, StorageError, Tail, acquire_checked, flatten,
 };
 
 pub use self::evidence::Evidence;
@@ -47,11 +47,9 @@ pub(crate) enum RecoverError {
     #[error(transparent)]
     Acquire(#[from] AcquireError),
     #[error(transparent)]
-    Read(#[from] klamm_store::ReadError),
+    Read(#[from] StorageError),
     #[error("snapshot: {0}")]
     Snapshot(#[from] LoadError),
-    #[error(transparent)]
-    Segment(#[from] SegmentError),
     #[error("slot {0}: {1}")]
     Record(Slot, Corrupt),
     /// An earlier owner, which did not know yet that it was replaced, made its newest checkpoint the head.
@@ -78,7 +76,6 @@ impl RecoverError {
         match self {
             Self::Acquire(error) => error.fault(),
             Self::Read(error) => error.fault(),
-            Self::Segment(error) => error.fault(),
             Self::Snapshot(LoadError::Store(error)) => error.fault(),
             Self::Snapshot(LoadError::Corrupt(corrupt)) | Self::Record(_, corrupt) => {
                 Fault::undecodable(corrupt.is_newer())
@@ -151,7 +148,7 @@ async fn load<M: Machine, V: View<M>>(
             Ok::<_, LoadError>((machine, checkpoint.init_segment_store(store, ownership.epoch).await?))
         };
         let (restored, segments_result) = match loaded.await {
-            Err(LoadError::Store(SnapshotError::Missing(_)))
+            Err(LoadError::Store(StorageError::Absent(_)))
                 if store.journal.head().await? != ownership.head =>
             {
                 return Err(RecoverError::HeadReplaced(checkpoint.slot));
@@ -189,7 +186,7 @@ async fn load<M: Machine, V: View<M>>(
         let entries = store.journal.read(slot, JOURNAL_READ_BYTES).await?;
         if entries.is_empty() {
             let what = "it was there when the journal was scanned, and is gone".to_owned();
-            return Err(klamm_store::ReadError::Damaged { slot, what }.into());
+            return Err(StorageError::Damaged(Item::Slot(slot), what).into());
         }
         // Entries after this owner's Takeover belong to a successor. This owner notices that it was replaced when it appends.
         for entry in entries.into_iter().take_while(|entry| entry.header.key.slot <= ownership.takeover) {
@@ -240,7 +237,8 @@ async fn check_segments(
     head: Slot,
     segments: &[CompressedSegment],
 ) -> Result<(), RecoverError> {
-    let damaged = |info: &CompressedSegment, what| Err(SegmentError::Damaged { id: info.id, what }.into());
+    let damaged =
+        |info: &CompressedSegment, what| Err(StorageError::Damaged(Item::Segment(info.id), what).into());
     // A checkpoint is always at the end of a segment, so a segment that spans the head belongs to another checkpoint.
     if let Some(info) = segments.iter().find(|info| info.slots.start < head && head < info.slots.end) {
         if journal.head().await? != ownership.head {

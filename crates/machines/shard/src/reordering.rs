@@ -7,7 +7,7 @@ use std::{ops::Range, time::Duration};
 
 use klamm_model::Slot;
 use klamm_partition::Partitions as Machine;
-use klamm_store::{BatchAt, Extent, KeepOf, Place, SegmentError, SegmentInfo};
+use klamm_store::{BatchAt, Extent, Item, KeepOf, Place, SegmentInfo, StorageError};
 use tokio::sync::oneshot;
 
 use self::rules::{ColdHorizon, SCATTERED_RUNS_MIN, SEQUENTIAL_RUN_BYTES, is_scattered};
@@ -48,7 +48,7 @@ impl Reorderer {
         let cold_below = self.horizon.advance(now, shard.durable(), self.age);
         let segment = match partitions.segment_store().next_unsorted(self.next..cold_below).await {
             Ok(Some(segment)) => segment,
-            Err(SegmentError::Damaged { id, .. } | SegmentError::TooNew { id, .. }) => {
+            Err(StorageError::Damaged(Item::Segment(id), _) | StorageError::TooNew(Item::Segment(id), _)) => {
                 self.next = id.first.next();
                 return true;
             }
@@ -73,7 +73,7 @@ async fn is_worth_sorting(
     partitions: &Partitions,
     segment: &SegmentInfo,
     keep: &KeepOf<'_>,
-) -> Result<bool, SegmentError> {
+) -> Result<bool, StorageError> {
     let bytes = total_bytes(&segment.extents);
     if !segment.extents.iter().any(|extent| may_be_scattered(extent, bytes)) {
         return Ok(false);

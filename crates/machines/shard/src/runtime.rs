@@ -19,7 +19,7 @@ use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::Fu
 use klamm_env::{Backoff, Env, LogLimit, watch};
 use klamm_machine::Machine;
 use klamm_model::{BrokerId, Epoch, ShardId, Slot};
-use klamm_store::{AppendError, Claim, EntryHash, Key, Nonce, SegmentError, Segments, ShardStore};
+use klamm_store::{AppendError, Claim, EntryHash, Key, Nonce, Segments, ShardStore, StorageError};
 use tokio::sync::{mpsc, oneshot};
 
 use self::{
@@ -261,7 +261,7 @@ struct Owner<'a, M: Machine, V> {
     listing_cache: Option<Arc<ListingCache>>,
     /// Callers of [`Shard::checkpoint`], each with the slot that the journal's head has to reach.
     checkpoint_waiters: Vec<(Slot, oneshot::Sender<()>)>,
-    background_job: Option<BoxFuture<'static, Result<JobOutput, SegmentError>>>,
+    background_job: Option<BoxFuture<'static, Result<JobOutput, StorageError>>>,
     cleaner: SegmentCleaner,
     checkpoint_log_limit: LogLimit,
     seal_log_limit: LogLimit,

@@ -28,7 +28,7 @@ pub struct SchemaChoice {
 pub enum EncodeError {
     /// The text does not describe a record. The message comes from [`json::parse`], whose released signature returns only text.
     #[error("{0}")]
-    RecordSyntax(String),
+    RecordSyntax(json::InvalidRecord),
     /// The text is not a JSON object.
     #[error(transparent)]
     Json(#[from] serde_json::Error),

@@ -5,7 +5,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use klamm_cluster::{BrokerStatus, Cluster, Command, IdTaken, ShardRole};
 use klamm_env::{Backoff, LogLimit};
-use klamm_model::{BrokerId, Bug, Epoch, ShardId, Slot, planted};
+use klamm_model::{BrokerId, Epoch, ShardId, Slot};
 use klamm_peer::{PeerError, Unreachable};
 use klamm_shard::{Ack, Follower, Shard, ShardConfig, ShardState};
 use tokio::time::{sleep, timeout};
@@ -13,8 +13,8 @@ use tokio::time::{sleep, timeout};
 use crate::{
     calls::{HeartbeatResponse, HeartbeatStatus, Register},
     common::MemberContext,
+    election::{Action, ELECTION_TIMEOUT, Election, Event, Mandate, Membership, Silence},
     error::FatalError,
-    fenced::ABSENT_AFTER,
     heartbeats::{self, HEARTBEAT_TIMEOUT},
     joining::{next_election_time, set_controller_commands},
     timing::{KEEPALIVE_INTERVAL, PERIOD},
@@ -22,17 +22,6 @@ use crate::{
 
 /// After this long without a heartbeat response, the broker considers itself cut off, because its shards may have been reassigned.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(2);
-/// After this long without a heartbeat response, the first follower in line tries to become the controller. Each further follower waits one
-/// more `ELECTION_STAGGER`. A longer fencing timeout extends it.
-const ELECTION_TIMEOUT: Duration = Duration::from_millis(2500);
-const ELECTION_STAGGER: Duration = Duration::from_millis(700);
-/// The upper limit of one follower's turn in an election, which is reached on a slow store.
-const ELECTION_STAGGER_MAX: Duration = Duration::from_secs(6);
-/// The election timeout of a broker that may have been fenced for a long time. It exceeds the controller's slow keepalive interval.
-const ELECTION_TIMEOUT_LONG_FENCED: Duration = Duration::from_secs(25);
-/// The election timeout if the controller's peer port refuses connections. A live controller that gets no heartbeats writes a keepalive
-/// within this time.
-const ELECTION_TIMEOUT_PORT_CLOSED: Duration = Duration::from_millis(1500);
 /// How much longer a read of the metadata may take after the broker has marked itself as cut off.
 const CUT_OFF_READ_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long clients are kept away from a controller that does not respond. If it has no successor by then, this broker is probably the one
@@ -46,30 +35,18 @@ const FAILOVER_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(20));
 /// How often a fenced broker that may not register yet reads the metadata, which it still serves to clients.
 const FENCED_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The grounds on which a follower takes shard 0 over.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Mandate {
-    /// The controller has asked for it.
-    Requested,
-    /// The controller seems to have stopped. The takeover succeeds only if the journal still ends at this slot.
-    Vacant(Slot),
-    /// The controller still writes, but a majority of the brokers has no contact with it.
-    Outvoted,
-}
-
 /// Follows the controller until this broker takes shard 0 over, or can't stay in the cluster.
 pub(crate) async fn run(
     common: &MemberContext,
     mut follower: Follower<Cluster>,
 ) -> Result<Shard<Cluster>, FatalError> {
-    let mut last_contact = common.env.clock.monotonic();
-    let mut seen = follower.next();
-    let (mut next_election, log_limit) = (last_contact, LogLimit::once_per_minute());
-    let (mut crashes, mut is_controller_writing) = (common.crashes.subscribe(), false);
+    let mut election =
+        Election::new(common.settings.fencing_timeout, common.env.clock.monotonic(), follower.next());
+    let (mut crashes, log_limit) = (common.crashes.subscribe(), LogLimit::once_per_minute());
     common.heartbeats.lock().acknowledged = None;
     loop {
         let controller = follower.machine().controller().filter(|id| *id != common.id);
-        let sent = common.env.clock.monotonic();
+        let (sent, last_contact) = (common.env.clock.monotonic(), election.last_contact());
         common.heartbeats.lock().next = follower.next();
         let request = async {
             let no_controller = Err(PeerError::NotSent(Unreachable::NoController));
@@ -83,7 +60,6 @@ pub(crate) async fn run(
             () = common.succeed.notified(), if !common.has_left() => return take_over_metadata_shard(common, controller, Mandate::Requested).await,
             response = request => response,
         };
-        is_controller_writing &= response.is_err();
         let now = common.env.clock.monotonic();
         let awaits_failover = response.is_err() && common.time_since_confirmed() < FAILOVER_WAIT_MAX;
         common.local_shards.set_unresponsive_controller(controller.filter(|_| awaits_failover));
@@ -98,23 +74,12 @@ pub(crate) async fn run(
                 }
                 // The response may have been delayed, and the controller's timeout runs from the request, so count from the time of
                 // sending.
-                last_contact = sent;
                 common.confirm_membership(sent);
                 if status == HeartbeatStatus::Unconfirmed(slot) {
                     common.local_shards.set_unfenced_until(sent);
                 }
-                common.local_shards.set_down_broker(None);
-                if slot > follower.next() {
-                    replay_metadata(common, &mut follower, Some(slot), last_contact).await?;
-                } else {
-                    *common.reads_metadata_since.lock() = None;
-                    common.idle_heartbeat.notify_waiters();
-                }
-                seen = follower.next();
-                let is_recent = common.env.clock.monotonic() < last_contact + CUT_OFF_AFTER;
-                if common.local_shards.is_cut_off() && slot <= seen && is_recent {
-                    heartbeats::during(common, common.resume_serving()).await;
-                }
+                catch_up(common, &mut follower, slot, sent).await?;
+                election.step(Event::Contact { at: sent, end: follower.next() });
                 continue;
             }
             // This broker has left the cluster, and is only finishing its clients' last requests.
@@ -129,87 +94,103 @@ pub(crate) async fn run(
                 if !(may_register && register_again(common, controller).await?) {
                     sleep(FENCED_POLL_INTERVAL).await;
                 }
-                (seen, last_contact) = (follower.next(), common.env.clock.monotonic());
+                election.step(Event::Contact { at: common.env.clock.monotonic(), end: follower.next() });
                 continue;
             }
             Err(_) => {}
         }
-        if now > last_contact + CUT_OFF_AFTER {
-            common.local_shards.set_cut_off(true);
-        }
-        let is_port_closed = match controller.and_then(|id| follower.machine().broker(id)) {
-            Some(broker) => common.refuses_connections(&broker.registration).await,
-            None => false,
-        };
-        common.local_shards.set_down_broker(controller.filter(|_| is_port_closed));
-        // Read the metadata from the store, because another broker may be the controller by now.
-        let is_read = replay_metadata(common, &mut follower, None, last_contact).await?;
-        // The entries may have been written just now, however long the read took, so take the time after the read.
-        let read_at = common.env.clock.monotonic();
-        if follower.machine().controller().filter(|id| *id != common.id) != controller {
-            (last_contact, is_controller_writing) = (read_at, false);
-        }
-        let election_timeout = match follower.machine().broker(common.id) {
-            None => ELECTION_TIMEOUT_LONG_FENCED,
-            Some(own)
-                if !own.is_live() && common.time_since_confirmed() + ELECTION_TIMEOUT > ABSENT_AFTER =>
-            {
-                ELECTION_TIMEOUT_LONG_FENCED
-            }
-            Some(_) if is_port_closed => ELECTION_TIMEOUT_PORT_CLOSED,
-            Some(_) => ELECTION_TIMEOUT.max(common.settings.fencing_timeout * 5 / 6),
-        };
-        let may_stand = !common.has_left() && !common.is_withdrawn();
-        // The controller of a long-fenced broker writes rarely, and would not notice its replacement in time.
-        if may_stand
-            && is_controller_writing
-            && is_read
-            && now >= next_election
-            && common.time_since_confirmed() + ELECTION_TIMEOUT < ABSENT_AFTER
-            && controller.is_some_and(|id| common.standing.lock().outvotes(follower.machine(), id, read_at))
-        {
-            return take_over_metadata_shard(common, controller, Mandate::Outvoted).await;
-        }
-        // A takeover becomes visible in the store after about three times the duration of that read.
-        let takeover = ELECTION_STAGGER_MAX.min(3 * read_at.saturating_sub(now));
-        let rank = election_rank(common, follower.machine(), controller);
-        let election_timeout = election_timeout + ELECTION_STAGGER.max(takeover) * rank;
-        let has_resigned =
-            controller.is_some_and(|id| common.standing.lock().has_resigned(id, last_contact, read_at));
-        let should_succeed = follower.machine().controller() == controller
-            && (is_port_closed && common.should_succeed(follower.machine()) || has_resigned && rank == 0);
-        if should_succeed {
-            // The controller's last entries are no sign of life.
-            seen = follower.next();
-        }
-        if (should_succeed || now > last_contact + election_timeout) && !common.has_left() {
-            if planted(Bug::SeizeMetadata) {
-                return take_over_metadata_shard(common, controller, Mandate::Requested).await;
-            }
-            if follower.next() != seen {
-                // Shard 0 is advancing, so there is a controller, and this broker is cut off from it.
-                (seen, last_contact, is_controller_writing) = (follower.next(), read_at, true);
-                if common.time_since_confirmed() > CUT_OFF_READ_TIMEOUT && log_limit.allows(now) {
-                    let broker = controller.and_then(|id| follower.machine().broker(id));
-                    tracing::warn!(
-                        controller,
-                        address = broker.map(|broker| broker.registration.peer.as_str()),
-                        "the controller is alive but unreachable, so this broker serves nothing; check the network, and \
-                         the controller's peer.host and peer.listen"
-                    );
-                }
-            } else if may_stand && is_read && now >= next_election {
-                // This attempt fails if the controller has written since, or if another broker is faster.
-                let cluster = take_over_metadata_shard(common, controller, Mandate::Vacant(seen)).await?;
-                if matches!(cluster.state(), ShardState::Serving(_)) {
+        let silence = observe_silence(common, &mut follower, controller, last_contact, now).await?;
+        match election.step(Event::Silence(silence)) {
+            Action::TakeOver(mandate) => {
+                let cluster = take_over_metadata_shard(common, controller, mandate).await?;
+                // A vacancy is missed if the controller has written since, or if another broker is faster.
+                if !matches!(mandate, Mandate::Vacant(_)) || matches!(cluster.state(), ShardState::Serving(_))
+                {
                     return Ok(cluster);
                 }
-                next_election = next_election_time(&common.env, now);
+                election.step(Event::Defeat { retry_at: next_election_time(&common.env, now) });
             }
+            Action::ReportCutOff
+                if silence.unconfirmed_for > CUT_OFF_READ_TIMEOUT && log_limit.allows(now) =>
+            {
+                let broker = controller.and_then(|id| follower.machine().broker(id));
+                tracing::warn!(
+                    controller,
+                    address = broker.map(|broker| broker.registration.peer.as_str()),
+                    "the controller is alive but unreachable, so this broker serves nothing; check the network, and \
+                     the controller's peer.host and peer.listen"
+                );
+            }
+            Action::ReportCutOff | Action::Wait => {}
         }
         let backoff = if common.is_failing_over() { FAILOVER_BACKOFF } else { BACKOFF };
         let _ = timeout(backoff.initial(), crashes.changed()).await;
     }
+}
+
+/// Replays the metadata up to the `end` that the controller has named in its response to the heartbeat `sent`, and resumes serving.
+async fn catch_up(
+    common: &MemberContext,
+    follower: &mut Follower<Cluster>,
+    end: Slot,
+    sent: Duration,
+) -> Result<(), FatalError> {
+    common.local_shards.set_down_broker(None);
+    if end > follower.next() {
+        replay_metadata(common, follower, Some(end), sent).await?;
+    } else {
+        *common.reads_metadata_since.lock() = None;
+        common.idle_heartbeat.notify_waiters();
+    }
+    let is_recent = common.env.clock.monotonic() < sent + CUT_OFF_AFTER;
+    if common.local_shards.is_cut_off() && end <= follower.next() && is_recent {
+        heartbeats::during(common, common.resume_serving()).await;
+    }
+    Ok(())
+}
+
+/// Probes a controller that has not responded, and reads the metadata from the store, because another broker may be the controller by now.
+async fn observe_silence(
+    common: &MemberContext,
+    follower: &mut Follower<Cluster>,
+    controller: Option<BrokerId>,
+    last_contact: Duration,
+    failed_at: Duration,
+) -> Result<Silence, FatalError> {
+    if failed_at > last_contact + CUT_OFF_AFTER {
+        common.local_shards.set_cut_off(true);
+    }
+    let is_port_closed = match controller.and_then(|id| follower.machine().broker(id)) {
+        Some(broker) => common.refuses_connections(&broker.registration).await,
+        None => false,
+    };
+    common.local_shards.set_down_broker(controller.filter(|_| is_port_closed));
+    let is_read = replay_metadata(common, follower, None, last_contact).await?;
+    let (read_at, cluster) = (common.env.clock.monotonic(), follower.machine());
+    let rank = election_rank(common, cluster, controller);
+    let has_resigned =
+        controller.is_some_and(|id| common.standing.lock().has_resigned(id, last_contact, read_at));
+    let is_outvoted = controller.is_some_and(|id| common.standing.lock().outvotes(cluster, id, read_at));
+    Ok(Silence {
+        failed_at,
+        read_at,
+        is_read,
+        end: follower.next(),
+        has_new_controller: cluster.controller().filter(|id| *id != common.id) != controller,
+        is_port_closed,
+        is_successor: cluster.controller() == controller
+            && (is_port_closed && common.should_succeed(cluster) || has_resigned && rank == 0),
+        is_outvoted,
+        membership: match cluster.broker(common.id) {
+            _ if common.has_left() => Membership::Left,
+            Some(own) if own.is_live() => Membership::Live,
+            Some(_) => Membership::Fenced,
+            None => Membership::Unregistered,
+        },
+        unconfirmed_for: common.time_since_confirmed(),
+        is_withdrawn: common.is_withdrawn(),
+        rank,
+    })
 }
 
 /// Completes when a heartbeat is overdue, and the controller has resigned or is silent. Waiting for the timeout would delay its succession.

@@ -15,6 +15,7 @@ mod clocks;
 mod common;
 mod controller;
 mod crashes;
+mod election;
 mod error;
 mod failover;
 mod fenced;

@@ -22,7 +22,6 @@ mod keys;
 mod listeners;
 mod open_files;
 mod overrides;
-mod prices;
 mod registry;
 pub(crate) mod secrets;
 mod streams_groups;
@@ -38,7 +37,6 @@ use std::{
 };
 
 pub(crate) use address::is_loopback;
-pub(crate) use cleaner::CLEANABLE_RATIO_KEY;
 pub use encryption::TlsMode;
 pub use environment::variable_of;
 pub use error::ConfigError;
@@ -225,7 +223,6 @@ impl Config {
         self.principal_mapper()?;
         self.cipher_suites()?;
         self.check_cleaner()?;
-        self.check_prices()?;
         self.check_consumer_groups()?;
         self.check_streams_groups()?;
         self.check_registry()?;

@@ -24,7 +24,7 @@ use tokio::task::JoinHandle;
 
 use crate::{
     config::{
-        CLEANABLE_RATIO_KEY, Config, ConfigError, KEYS, Key, Kind, Value,
+        Config, ConfigError, KEYS, Key, Kind, Value,
         kafka::inert::{INERT_KEYS, InertKey},
     },
     memory::MemoryBudget,
@@ -325,7 +325,7 @@ fn tunables(static_config: &Config, config: &Config, id: BrokerId, overrides: &C
 fn replication_throttle(configs: &Configs, fallback: CopyRate) -> CopyRate {
     let read = |name: &str| match Key::named(name)?.kind.read(configs.get(name)?)? {
         Value::Int(rate) => u64::try_from(rate).ok(),
-        Value::Bool(_) | Value::Text(_) => None,
+        _ => None,
     };
     CopyRate {
         follower: read("follower.replication.throttled.rate").unwrap_or(fallback.follower),
@@ -354,7 +354,6 @@ fn describe_key(key: &Key, static_config: &Config, overrides: &ClientOverrides) 
         is_dynamic: key.is_dynamic(),
         has_effect: !KEYS_WITHOUT_EFFECT.contains(&key.name),
         kind: match key.name {
-            CLEANABLE_RATIO_KEY => ConfigType::Double,
             "group.streams.rack.aware.assignment.tags" => ConfigType::List,
             _ => config_type(&key.kind),
         },
@@ -385,6 +384,7 @@ fn config_type(kind: &Kind) -> ConfigType {
             ConfigType::Int
         }
         Kind::Int { .. } | Kind::Bytes { .. } | Kind::Millis { .. } => ConfigType::Long,
+        Kind::Float { .. } => ConfigType::Double,
         Kind::Words(_) => ConfigType::List,
         Kind::Listeners => ConfigType::List,
         Kind::Address

@@ -1,4 +1,5 @@
-//! Klamm's broker as a library. The crate `klamm` re-exports all of it, and adds the command line.
+//! Klamm's broker as a library. The crate `klamm` re-exports the part that the manual shows, and adds the command line, for which the
+//! other items are public.
 //!
 //! Code map: [`Klamm`] starts and stops a broker; a process may have several. `config` reads the settings. `stores` is the only module that
 //! names concrete backends. `service` connects the network to the broker. `watch` checks the free disk space, and `storage_metrics` reports
@@ -40,7 +41,7 @@ pub use klamm_env::Env;
 /// The codec of Kafka's protocol, for proxies, analyzers and tests. `Decoder` reads, and `Encoder` writes.
 ///
 /// ```
-/// use klamm::protocol::{Decode, Decoder, HeartbeatRequest, decode_request_header, encode_request_frame};
+/// use klamm_node::protocol::{Decode, Decoder, HeartbeatRequest, decode_request_header, encode_request_frame};
 ///
 /// let request = HeartbeatRequest { group_id: "billing".into(), ..Default::default() };
 /// let frame = encode_request_frame(4, 7, Some("tool"), &request)?.concat();

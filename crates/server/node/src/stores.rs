@@ -16,6 +16,7 @@ mod roles;
 pub(crate) mod shard_count;
 mod shard_folders;
 mod shards;
+mod verdict;
 mod verify;
 
 use std::{

@@ -12,7 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use klamm_store::{BlobError, Blobs, Value, slice};
+use klamm_store::{Blobs, StorageError, Value, slice};
 use parking_lot::Mutex;
 use quick_cache::{
     DefaultHashBuilder, OptionsBuilder, Weighter,
@@ -71,7 +71,7 @@ pub struct BlockCache {
 pub(crate) enum BlockError {
     /// The blob no longer exists.
     Gone,
-    Store(BlobError),
+    Store(StorageError),
 }
 
 /// A request to read a byte range of a blob.
@@ -350,13 +350,13 @@ mod tests {
 
     #[async_trait]
     impl Blobs for CountingBlobs {
-        async fn put(&self, _: &str, _: Value) -> Result<(), BlobError> {
+        async fn put(&self, _: &str, _: Value) -> Result<(), StorageError> {
             unreachable!("only ranges are read")
         }
-        async fn get(&self, _: &str) -> Result<Option<Bytes>, BlobError> {
+        async fn get(&self, _: &str) -> Result<Option<Bytes>, StorageError> {
             unreachable!("only ranges are read")
         }
-        async fn get_range(&self, _: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError> {
+        async fn get_range(&self, _: &str, range: Range<u64>) -> Result<Option<Bytes>, StorageError> {
             self.gets.fetch_add(1, Relaxed);
             self.bytes.fetch_add(range.end - range.start, Relaxed);
             if let Some(latency) = self.latency {
@@ -366,10 +366,10 @@ mod tests {
             }
             Ok(Some(vec![0; (range.end - range.start) as usize].into()))
         }
-        async fn list(&self, _: &str) -> Result<Vec<BlobInfo>, BlobError> {
+        async fn list(&self, _: &str) -> Result<Vec<BlobInfo>, StorageError> {
             unreachable!("only ranges are read")
         }
-        async fn delete(&self, _: &[String]) -> Result<(), BlobError> {
+        async fn delete(&self, _: &[String]) -> Result<(), StorageError> {
             unreachable!("only ranges are read")
         }
     }

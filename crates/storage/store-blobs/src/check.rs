@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use klamm_model::{Bug, planted};
-use klamm_store::{BlobInfo, Key, SegmentError, SegmentId, StorageCheck};
+use klamm_store::{BlobInfo, Key, SegmentId, StorageCheck, StorageError};
 
 use crate::{RemoteShard, parts::BlobName, segments::io};
 
@@ -14,7 +14,7 @@ impl RemoteShard {
         &self,
         dead: &[SegmentId],
         entries: &[Key],
-    ) -> Result<(StorageCheck, Vec<BlobInfo>), SegmentError> {
+    ) -> Result<(StorageCheck, Vec<BlobInfo>), StorageError> {
         let mut live: Vec<_> = self.table.lock().current().cloned().collect();
         live.retain(|stored| dead.binary_search(&stored.info.id).is_err());
         let bytes = live.iter().map(|stored| stored.info.bytes).sum();

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc};
 use futures_util::{StreamExt as _, stream};
 use klamm_model::{Offset, PartitionId, Slot};
 use klamm_store::{
-    BatchAt, Merge, Pace, PartGroups, Place, SegmentError, SegmentId, SegmentInfo, Value,
+    BatchAt, Item, Merge, Pace, PartGroups, Place, SegmentId, SegmentInfo, StorageError, Value,
     index::{block_bytes, check_block, decode_block, encode_blocks},
 };
 
@@ -119,7 +119,7 @@ impl RemoteShard {
         &self,
         stored: &StoredSegment,
         merge: Option<&Merge>,
-    ) -> Result<Vec<PartBatches>, SegmentError> {
+    ) -> Result<Vec<PartBatches>, StorageError> {
         let (id, name) = (stored.info.id, self.index_name(&stored.blob_name));
         let needs = |partition, first, last| merge.is_none_or(|merge| merge.needs(partition, first, last));
         let mut extents = stored.info.decompress().extents;
@@ -136,7 +136,7 @@ impl RemoteShard {
             for extent in chunk {
                 let block = index.slice(at(extent.index_at)..at(extent.index_at + block_bytes(extent)));
                 check_block(extent, &block, stored.data_bytes)
-                    .map_err(|error| SegmentError::of_index(id, &name, &error))?;
+                    .map_err(|error| StorageError::of_index(id, &name, &error))?;
                 let (partition, batches) = (extent.partition, decode_block(id, &block));
                 Merge::check_index(id, extent, &batches, None)?;
                 for batch in batches {
@@ -160,7 +160,7 @@ impl RemoteShard {
         merge: &Merge,
         inputs: &[Arc<StoredSegment>],
         groups: PartGroups,
-    ) -> Result<Option<SegmentInfo>, SegmentError> {
+    ) -> Result<Option<SegmentInfo>, StorageError> {
         let summary = |stored: &Arc<StoredSegment>| {
             let (id, slots, bytes) = (stored.info.id, stored.info.slots.clone(), stored.info.bytes);
             SegmentInfo { id, slots, bytes, extents: Vec::new() }
@@ -183,7 +183,7 @@ impl RemoteShard {
         output: &mut SegmentBuilder,
         merge: &Merge,
         inputs: &[Arc<StoredSegment>],
-    ) -> Result<(), SegmentError> {
+    ) -> Result<(), StorageError> {
         // Rewritten entries are joined, so that they do not become many small blobs.
         let size = |part: &Part| if part.is_entry() { Pace::ENTRY_BYTES_MAX as u64 } else { part.bytes };
         let sizes = inputs.iter().flat_map(|stored| &stored.parts).map(size);
@@ -205,7 +205,7 @@ impl RemoteShard {
                 let is_joined = !part.is_entry() && part.bytes < joined_bytes_max;
                 let replace = || self.replacement_batches(merge, (stored, part), &batches, &ends, is_joined);
                 let changed = match replace().await {
-                    Err(SegmentError::Damaged { .. })
+                    Err(StorageError::Damaged(..))
                         if self.repair_index_and_part(stored, Some(part)).await? =>
                     {
                         replace().await?
@@ -231,9 +231,9 @@ impl RemoteShard {
         &self,
         stored: &StoredSegment,
         merge: &Merge,
-    ) -> Result<Vec<PartBatches>, SegmentError> {
+    ) -> Result<Vec<PartBatches>, StorageError> {
         match self.batches_by_part(stored, Some(merge)).await {
-            Err(SegmentError::Damaged { .. }) if self.repair_index_and_part(stored, None).await? => {
+            Err(StorageError::Damaged(..)) if self.repair_index_and_part(stored, None).await? => {
                 self.batches_by_part(stored, Some(merge)).await
             }
             read => read,
@@ -249,7 +249,7 @@ impl RemoteShard {
         kept: &[(PartitionId, BatchAt)],
         ends: &BTreeMap<PartitionId, [Offset; 2]>,
         is_joined: bool,
-    ) -> Result<Option<MergeBuffer>, SegmentError> {
+    ) -> Result<Option<MergeBuffer>, StorageError> {
         let (mut sink, mut is_changed) = (MergeBuffer::default(), is_joined || !part.is_filled_by(kept));
         let runs: Vec<_> = kept.chunk_by(|one, other| one.0 == other.0).collect();
         if part.is_entry() && runs.iter().any(|run| is_changed || merge.rewrite.contains_key(&run[0].0)) {
@@ -271,7 +271,7 @@ impl RemoteShard {
         Ok(Some(sink))
     }
 
-    pub(crate) async fn put_copied_batches(&self, output: &mut SegmentBuilder) -> Result<(), SegmentError> {
+    pub(crate) async fn put_copied_batches(&self, output: &mut SegmentBuilder) -> Result<(), StorageError> {
         let parts = output.take_copied_parts();
         self.put_parts(output, parts).await
     }
@@ -280,7 +280,7 @@ impl RemoteShard {
         &self,
         output: &mut SegmentBuilder,
         parts: Vec<(PartBatches, Vec<Value>)>,
-    ) -> Result<(), SegmentError> {
+    ) -> Result<(), StorageError> {
         for (batches, values) in parts {
             let blob_name = self.new_blob_name(&output.slots);
             let name = self.segment_name(&blob_name);
@@ -296,7 +296,7 @@ impl RemoteShard {
         &self,
         output: &mut SegmentBuilder,
         replaces: &[SegmentId],
-    ) -> Result<Option<SegmentInfo>, SegmentError> {
+    ) -> Result<Option<SegmentInfo>, StorageError> {
         let (id, slots) = (output.id, output.slots.clone());
         let mut parts = output.take_copied_parts();
         if output.parts.is_empty() && parts.len() <= 1 {
@@ -312,7 +312,7 @@ impl RemoteShard {
         &self,
         output: &mut SegmentBuilder,
         replaces: &[SegmentId],
-    ) -> Result<SegmentInfo, SegmentError> {
+    ) -> Result<SegmentInfo, StorageError> {
         let (id, slots) = (output.id, output.slots.clone());
         self.put_copied_batches(output).await?;
         let (mut index, mut extents) = (Vec::new(), Vec::with_capacity(output.index.len()));
@@ -341,13 +341,13 @@ fn check_offset_order(
     id: SegmentId,
     by_part: &[PartBatches],
     last_offsets: &mut BTreeMap<PartitionId, Offset>,
-) -> Result<(), SegmentError> {
+) -> Result<(), StorageError> {
     let runs = || by_part.iter().flat_map(|batches| batches.chunk_by(|one, other| one.0 == other.0));
     for (partition, first) in runs().map(|run| run[0]) {
         if last_offsets.get(&partition) >= Some(&first.base_offset) {
             let what =
                 format!("it has offset {} of {partition}, which another segment has too", first.base_offset);
-            return Err(SegmentError::Damaged { id, what });
+            return Err(StorageError::Damaged(Item::Segment(id), what));
         }
     }
     for (partition, last) in runs().map(|run| run[run.len() - 1]) {

@@ -2,7 +2,7 @@
 //! the CRC32C of the others. Releases before 0.1.4 ignore labels.
 
 use bytes::Bytes;
-use klamm_store::{BlobError, Blobs, Fault, PutError, entry::crc32c};
+use klamm_store::{Blobs, Fault, PutError, StorageError, entry::crc32c};
 
 const FIRST_LINE: &str = "klamm store label 1";
 
@@ -57,13 +57,13 @@ impl Label {
     ///
     /// # Errors
     /// If the store fails.
-    pub async fn write(&self, blobs: &dyn Blobs) -> Result<(), BlobError> {
+    pub async fn write(&self, blobs: &dyn Blobs) -> Result<(), StorageError> {
         if !blobs.can_create() {
             return blobs.put(Self::NAME, vec![self.encode()]).await;
         }
         match blobs.create(Self::NAME, vec![self.encode()]).await {
             Ok(()) | Err(PutError::Exists) => Ok(()),
-            Err(error) => Err(BlobError::new(Self::NAME, error)),
+            Err(error) => Err(StorageError::failed(Self::NAME, error)),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::{ops::Range, sync::Arc};
 use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_model::{Epoch, ShardId, Slot};
-use klamm_store::{BlobError, BlobInfo, Blobs, Driver, Key, Value};
+use klamm_store::{BlobInfo, Blobs, Driver, Key, StorageError, Value};
 
 use crate::parts::BlobName;
 
@@ -43,30 +43,30 @@ fn parse_key(name: &str) -> Option<Key> {
     Some(Key { slot: Slot(numbers.next()?), epoch: Epoch(numbers.next()?.try_into().ok()?) })
 }
 
-fn unsupported<T>(operation: &str) -> Result<T, BlobError> {
-    Err(BlobError::new(operation, "retained journal entries support only reads of ranges"))
+fn unsupported<T>(operation: &str) -> Result<T, StorageError> {
+    Err(StorageError::failed(operation, "retained journal entries support only reads of ranges"))
 }
 
 #[async_trait]
 impl Blobs for EntryBlobs {
-    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError> {
+    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, StorageError> {
         let Some(key) = parse_key(name) else { return Ok(None) };
-        self.0.get_entry_range(key, range).await.map_err(|error| BlobError::new(name, error))
+        self.0.get_entry_range(key, range).await.map_err(|error| StorageError::failed(name, error))
     }
 
-    async fn put(&self, _: &str, _: Value) -> Result<(), BlobError> {
+    async fn put(&self, _: &str, _: Value) -> Result<(), StorageError> {
         unsupported("put")
     }
 
-    async fn get(&self, _: &str) -> Result<Option<Bytes>, BlobError> {
+    async fn get(&self, _: &str) -> Result<Option<Bytes>, StorageError> {
         unsupported("get")
     }
 
-    async fn list(&self, _: &str) -> Result<Vec<BlobInfo>, BlobError> {
+    async fn list(&self, _: &str) -> Result<Vec<BlobInfo>, StorageError> {
         unsupported("list")
     }
 
-    async fn delete(&self, _: &[String]) -> Result<(), BlobError> {
+    async fn delete(&self, _: &[String]) -> Result<(), StorageError> {
         unsupported("delete")
     }
 }

@@ -10,8 +10,8 @@ use std::{collections::BTreeMap, ops::Range};
 use futures_util::future::try_join_all;
 use klamm_model::{Bug, PartitionId, Slot, planted};
 use klamm_store::{
-    BatchAt, Driver, DriverError, EntryKind, Header, Key, Listing, Name, PartGroups, Place, SegmentError,
-    SegmentId, SegmentInfo, Small, entry::HEADER_BYTES, flatten, value_bytes,
+    BatchAt, Driver, EntryKind, Header, Key, Listing, Name, PartGroups, Place, SegmentId, SegmentInfo, Small,
+    StorageError, entry::HEADER_BYTES, flatten, value_bytes,
 };
 
 use self::policy::{RETAINED_ENTRIES_MAX, is_worth_retaining};
@@ -26,8 +26,8 @@ const CONCURRENT_GETS_MAX: usize = 32;
 /// The entries that a new segment retains. Each is a part at position 0, with the positions of its batches.
 pub(crate) type RetainedEntries = BTreeMap<Key, (Part, PartBatches)>;
 
-fn io(error: DriverError) -> SegmentError {
-    SegmentError::Io(error.0)
+fn io(error: StorageError) -> StorageError {
+    StorageError::no_response(error)
 }
 
 impl RemoteShard {
@@ -68,7 +68,7 @@ impl RemoteShard {
         batches: PartBatches,
         retained: RetainedEntries,
         groups: PartGroups,
-    ) -> Result<SegmentInfo, SegmentError> {
+    ) -> Result<SegmentInfo, StorageError> {
         let mut output = SegmentBuilder::new(SegmentId::sealed(slots.start), slots).with_groups(groups);
         retained.values().for_each(|(part, batches)| output.reuse(part, batches));
         let mut entries = BTreeMap::new();
@@ -86,7 +86,7 @@ impl RemoteShard {
 
     /// Lists the entries that a trim to `end` may delete. The listing skips the entries that earlier trims have retained, so its cost does
     /// not grow with the shard.
-    pub(crate) async fn list_trimmable_entries(&self, end: Slot) -> Result<Vec<Name>, DriverError> {
+    pub(crate) async fn list_trimmable_entries(&self, end: Slot) -> Result<Vec<Name>, StorageError> {
         let start = self.table.lock().last_retained_below(self.head());
         let listing = start.map_or(Listing::EntriesBelow(end), Listing::EntriesFrom);
         Ok(self.select_trimmable(self.driver.list_for_trim(listing).await?, end))
@@ -99,7 +99,7 @@ impl RemoteShard {
         names
     }
 
-    pub(crate) async fn list_entries_if_any_is_retained(&self) -> Result<Vec<Key>, SegmentError> {
+    pub(crate) async fn list_entries_if_any_is_retained(&self) -> Result<Vec<Key>, StorageError> {
         if self.table.lock().retained_count() == 0 {
             return Ok(Vec::new());
         }
@@ -107,7 +107,7 @@ impl RemoteShard {
     }
 
     /// Deletes the unused entries that earlier owners have left where trims no longer look.
-    pub(crate) async fn sweep_entries(&self) -> Result<(), SegmentError> {
+    pub(crate) async fn sweep_entries(&self) -> Result<(), StorageError> {
         let mut keys = self.list_entries_if_any_is_retained().await?;
         {
             let table = self.table.lock();

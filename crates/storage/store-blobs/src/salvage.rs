@@ -13,7 +13,7 @@ use std::{
 use bytes::Bytes;
 use klamm_model::{Epoch, PartitionId, Slot};
 use klamm_store::{
-    BatchAt, BatchTime, Extent, Place, SegmentError, SegmentId, extents,
+    BatchAt, BatchTime, Extent, Place, SegmentId, StorageError, extents,
     index::{block_bytes, check_block, decode_block},
 };
 
@@ -104,7 +104,7 @@ impl RemoteShard {
         manifest: Vec<(Bytes, Bytes)>,
         is_wanted: &(dyn Fn(&Range<Slot>) -> bool + Sync),
         parse: BatchParser,
-    ) -> Result<(Epoch, Vec<String>), SegmentError> {
+    ) -> Result<(Epoch, Vec<String>), StorageError> {
         let mut listed: Vec<_> =
             manifest.into_iter().filter_map(|pair| StoredSegment::decode(pair).ok()).collect();
         listed.sort_by_key(|stored| Reverse((stored.blob_name.epoch, stored.blob_name.serial)));
@@ -123,7 +123,7 @@ impl RemoteShard {
     ///
     /// # Errors
     /// If a store fails, or a later release wrote the index.
-    pub async fn scan_segment(&self, id: SegmentId, parse: BatchParser) -> Result<SegmentScan, SegmentError> {
+    pub async fn scan_segment(&self, id: SegmentId, parse: BatchParser) -> Result<SegmentScan, StorageError> {
         let stored = self.table.lock().get(id)?;
         let (mut scan, mut all) = (SegmentScan::default(), Vec::new());
         for (part, batches) in
@@ -157,7 +157,7 @@ impl RemoteShard {
         added: Vec<(PartitionId, BatchAt, Bytes)>,
         epoch: Epoch,
         parse: BatchParser,
-    ) -> Result<(), SegmentError> {
+    ) -> Result<(), StorageError> {
         self.epoch.store(epoch.0, Ordering::Relaxed);
         let id = SegmentId {
             first: slots.start,
@@ -191,7 +191,7 @@ impl RemoteShard {
     }
 
     /// Returns a part's bytes, which are empty if it is missing.
-    async fn read_part(&self, part: &Part) -> Result<Bytes, SegmentError> {
+    async fn read_part(&self, part: &Part) -> Result<Bytes, StorageError> {
         let (store, name) = (self.part_stores.store(&part.blob_name), self.segment_name(&part.blob_name));
         Ok(store.get_range(&name, 0..part.bytes).await.map_err(io)?.unwrap_or_default())
     }
@@ -202,7 +202,7 @@ impl RemoteShard {
         stored: &StoredSegment,
         parse: BatchParser,
         faults: &mut Vec<String>,
-    ) -> Result<Vec<PartBatches>, SegmentError> {
+    ) -> Result<Vec<PartBatches>, StorageError> {
         let (id, name) = (stored.info.id, self.index_name(&stored.blob_name));
         let index = self.index.get(&name).await.map_err(io)?.unwrap_or_default();
         let (mut by_part, mut is_damaged) = (vec![Vec::new(); stored.parts.len()], false);
@@ -215,7 +215,7 @@ impl RemoteShard {
             let batches = match check_block(&extent, &block, stored.data_bytes) {
                 Ok(()) => decode_block(id, &block),
                 Err(error @ klamm_store::index::IndexError::TooNew) => {
-                    return Err(SegmentError::of_index(id, &name, &error));
+                    return Err(StorageError::of_index(id, &name, &error));
                 }
                 Err(_) => {
                     is_damaged = true;
@@ -244,7 +244,7 @@ impl RemoteShard {
         starts: &[u64],
         loaded: &mut BTreeMap<u64, Bytes>,
         parse: BatchParser,
-    ) -> Result<Vec<BatchAt>, SegmentError> {
+    ) -> Result<Vec<BatchAt>, StorageError> {
         if stored.parts.len() > SEARCHED_PARTS_MAX || stored.has_retained_entries() {
             return Ok(Vec::new());
         }

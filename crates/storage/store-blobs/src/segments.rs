@@ -11,9 +11,9 @@ use bytes::Bytes;
 use futures_util::{TryStreamExt as _, future::try_join};
 use klamm_model::{Bug, Epoch, Offset, PartitionId, Slot, planted};
 use klamm_store::{
-    BatchAt, BatchTime, BlobError, CompressedSegment, Driver, DriverError, EntryKind, Extent, Header, Key,
-    Listing, ManifestEntry, ManifestStream, Merge, MergeKind, MergeSink, Name, Pace, PartGroups, Place,
-    SegmentError, SegmentId, SegmentInfo, Segments, SpacePressure, StorageCheck, Tiering, Value,
+    BatchAt, BatchTime, CompressedSegment, Driver, EntryKind, Extent, Header, Item, Key, Listing,
+    ManifestEntry, ManifestStream, Merge, MergeKind, MergeSink, Name, Pace, PartGroups, Place, SegmentId,
+    SegmentInfo, Segments, SpacePressure, StorageCheck, StorageError, Tiering, Value,
     entry::HEADER_BYTES,
     extents, flatten,
     index::IndexError,
@@ -31,16 +31,16 @@ use crate::{
 /// The largest number of entries in flight that any `Pace` allows.
 const ENTRIES_IN_FLIGHT_MAX: usize = Pace::LOCAL.in_flight_max;
 
-pub(crate) fn io(error: BlobError) -> SegmentError {
-    SegmentError::Io(error.0)
+pub(crate) fn io(error: StorageError) -> StorageError {
+    StorageError::no_response(error)
 }
 
 /// Converts an error in a checkpoint's manifest. The error is reported for the first segment.
-fn unreadable_manifest_error(error: &ManifestEntryError) -> SegmentError {
+fn unreadable_manifest_error(error: &ManifestEntryError) -> StorageError {
     let (id, what) = (SegmentId::sealed(Slot(0)), error.to_string());
     match error {
-        ManifestEntryError::Directory(_, IndexError::TooNew) => SegmentError::TooNew { id, what },
-        _ => SegmentError::Damaged { id, what },
+        ManifestEntryError::Directory(_, IndexError::TooNew) => StorageError::TooNew(Item::Segment(id), what),
+        _ => StorageError::Damaged(Item::Segment(id), what),
     }
 }
 
@@ -72,9 +72,9 @@ impl RemoteShard {
         &self,
         batch: &BatchAt,
         entries: &mut BTreeMap<Key, Value>,
-    ) -> Result<Value, SegmentError> {
+    ) -> Result<Value, StorageError> {
         let Place::Journal { key, at } = batch.place else {
-            return Err(SegmentError::Io(format!(
+            return Err(StorageError::no_response(format!(
                 "the batch at offset {} is sealed already",
                 batch.base_offset
             )));
@@ -83,18 +83,17 @@ impl RemoteShard {
         let entry = match entries.entry(key) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(vacant) => {
-                let entry = self.get(Name::Entry(key)).await.map_err(|error| SegmentError::Io(error.0))?;
-                vacant.insert(entry.ok_or(SegmentError::Gone(id))?)
+                let entry = self.get(Name::Entry(key)).await.map_err(StorageError::no_response)?;
+                vacant.insert(entry.ok_or(StorageError::Absent(Item::Segment(id)))?)
             }
         };
         let bytes = slice(entry, HEADER_BYTES + at as usize, batch.bytes as usize);
-        bytes.ok_or_else(|| SegmentError::Damaged {
-            id,
-            what: "an entry ends before its last batch".to_owned(),
+        bytes.ok_or_else(|| {
+            StorageError::Damaged(Item::Segment(id), "an entry ends before its last batch".to_owned())
         })
     }
 
-    fn merge_inputs(&self, merge: &Merge) -> Result<Vec<Arc<StoredSegment>>, SegmentError> {
+    fn merge_inputs(&self, merge: &Merge) -> Result<Vec<Arc<StoredSegment>>, StorageError> {
         let table = self.table.lock();
         merge.inputs.iter().map(|id| table.get(*id)).collect()
     }
@@ -104,7 +103,7 @@ impl RemoteShard {
         merge: &Merge,
         inputs: &[Arc<StoredSegment>],
         groups: PartGroups,
-    ) -> Result<Option<SegmentInfo>, SegmentError> {
+    ) -> Result<Option<SegmentInfo>, StorageError> {
         if groups.has_several() || inputs.iter().any(|stored| stored.is_multipart()) {
             return self.merge_by_parts(merge, inputs, groups).await;
         }
@@ -112,7 +111,7 @@ impl RemoteShard {
         merge.check_inputs(&inputs, self.head())?;
         let (id, mut sink) = (merge.output()?, MergeBuffer::default());
         match merge.copy(self, &inputs, &mut sink).await {
-            Err(SegmentError::Damaged { id, .. }) if self.heal(id, None).await? => {
+            Err(StorageError::Damaged(Item::Segment(id), _)) if self.heal(id, None).await? => {
                 sink = MergeBuffer::default();
                 merge.copy(self, &inputs, &mut sink).await?;
             }
@@ -131,7 +130,7 @@ impl RemoteShard {
         let _ = self.delete_abandoned_parts().await;
     }
 
-    async fn delete_abandoned_parts(&self) -> Result<(), SegmentError> {
+    async fn delete_abandoned_parts(&self) -> Result<(), StorageError> {
         let names = self.abandoned.lock().clone();
         if !names.is_empty() {
             self.log.delete(&names).await.map_err(io)?;
@@ -154,7 +153,7 @@ impl RemoteShard {
         batches: &[(PartitionId, BatchAt)],
         values: Vec<Value>,
         replaces: &[SegmentId],
-    ) -> Result<SegmentInfo, SegmentError> {
+    ) -> Result<SegmentInfo, StorageError> {
         let mut position = 0;
         let mut placed = Vec::with_capacity(batches.len());
         for (partition, batch) in batches {
@@ -195,7 +194,7 @@ impl RemoteShard {
         id: SegmentId,
         position: u64,
         batches: &[BatchAt],
-    ) -> Result<Vec<Value>, SegmentError> {
+    ) -> Result<Vec<Value>, StorageError> {
         let stored = self.table.lock().get(id)?;
         let part = &stored.parts[stored.part_at(position)?];
         let mut end = position;
@@ -224,7 +223,7 @@ impl RemoteShard {
         &self,
         stored: &StoredSegment,
         part: Option<&Part>,
-    ) -> Result<bool, SegmentError> {
+    ) -> Result<bool, StorageError> {
         let mut is_healed = false;
         if let Some(part) = part {
             let name = self.segment_name(&part.blob_name);
@@ -243,7 +242,7 @@ impl RemoteShard {
         id: SegmentId,
         name: &Arc<str>,
         request: ReadRequest,
-    ) -> Result<Value, SegmentError> {
+    ) -> Result<Value, StorageError> {
         let expected = request.range.end - request.range.start;
         let bytes = match self.cache.read(blobs, name, request).await {
             Err(BlockError::Gone) => return Err(self.missing_blob_error(id, name).await),
@@ -254,7 +253,7 @@ impl RemoteShard {
             return Ok(bytes);
         }
         let what = format!("{name} has fewer bytes than were written");
-        Err(SegmentError::Damaged { id, what })
+        Err(StorageError::Damaged(Item::Segment(id), what))
     }
 
     /// Returns the batch of an extent that has only one, if that saves a request for the index. Quiet topics have such extents.
@@ -277,23 +276,23 @@ impl RemoteShard {
     }
 
     /// Returns the error for a missing blob: `Gone` if this owner or a later one may have deleted it, and `Damaged` if the store lost it.
-    pub(crate) async fn missing_blob_error(&self, id: SegmentId, name: &str) -> SegmentError {
+    pub(crate) async fn missing_blob_error(&self, id: SegmentId, name: &str) -> StorageError {
         if !self.table.lock().is_stored(id) {
-            return SegmentError::Gone(id);
+            return StorageError::Absent(Item::Segment(id));
         }
         match self.has_later_owner().await {
-            Ok(true) => SegmentError::Gone(id),
+            Ok(true) => StorageError::Absent(Item::Segment(id)),
             Ok(false) => {
                 let what = format!("{name} is missing; restore it, or check what deletes from this store");
-                SegmentError::Damaged { id, what }
+                StorageError::Damaged(Item::Segment(id), what)
             }
-            Err(error) => SegmentError::Io(error.0),
+            Err(error) => StorageError::no_response(error),
         }
     }
 
     /// Returns true if the journal has entries of a later owner. The first of them is a Takeover under this owner's key-epoch, and it may
     /// be followed by a few entries that this owner had in flight.
-    async fn has_later_owner(&self) -> Result<bool, DriverError> {
+    async fn has_later_owner(&self) -> Result<bool, StorageError> {
         let own = Key { epoch: self.epoch(), slot: Slot(0) };
         let retained = self.table.lock().last_retained_below(self.head());
         let names =
@@ -312,7 +311,7 @@ impl RemoteShard {
 
 #[async_trait]
 impl Segments for RemoteShard {
-    async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentError> {
+    async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, StorageError> {
         let stored = self.table.lock().get(id)?;
         if let Some(batch) = self.locate_without_index(&stored, extent) {
             return Ok(vec![batch]);
@@ -325,11 +324,11 @@ impl Segments for RemoteShard {
         let request = ReadRequest { within: range.clone(), range, total: stored.index_bytes };
         let block = flatten(self.read_cached(&self.index, id, &name, request).await?);
         check_block(extent, &block, stored.data_bytes)
-            .map_err(|error| SegmentError::of_index(id, &name, &error))?;
+            .map_err(|error| StorageError::of_index(id, &name, &error))?;
         Ok(decode_block(id, &block))
     }
 
-    async fn read(&self, batches: &[BatchAt]) -> Result<Vec<Value>, SegmentError> {
+    async fn read(&self, batches: &[BatchAt]) -> Result<Vec<Value>, StorageError> {
         if let Some(values) = self.read_local(batches).await {
             return Ok(values);
         }
@@ -376,7 +375,7 @@ impl Segments for RemoteShard {
         self.active_bytes.load(Ordering::Relaxed)
     }
 
-    async fn roll(&self, _: Slot) -> Result<(), SegmentError> {
+    async fn roll(&self, _: Slot) -> Result<(), StorageError> {
         self.active_bytes.store(0, Ordering::Relaxed);
         Ok(())
     }
@@ -390,7 +389,7 @@ impl Segments for RemoteShard {
         &self,
         slots: Range<Slot>,
         batches: Vec<(PartitionId, BatchAt)>,
-    ) -> Result<SegmentInfo, SegmentError> {
+    ) -> Result<SegmentInfo, StorageError> {
         let retained = self.choose_retained_entries(SegmentId::sealed(slots.start), &batches);
         let groups = self.lifetimes.groups_for_seal(&extents(&batches));
         if !retained.is_empty() || groups.has_several() {
@@ -408,7 +407,7 @@ impl Segments for RemoteShard {
         epoch: Epoch,
         head: Slot,
         mut manifest: ManifestStream<'_>,
-    ) -> Result<(), SegmentError> {
+    ) -> Result<(), StorageError> {
         let mut table = SegmentTable::default();
         while let Some(pairs) = manifest.try_next().await? {
             table.restore(pairs).map_err(|error| unreadable_manifest_error(&error))?;
@@ -422,7 +421,7 @@ impl Segments for RemoteShard {
         head: Slot,
         removed: &[RangeInclusive<Bytes>],
         added: Vec<(Bytes, Bytes)>,
-    ) -> Result<bool, SegmentError> {
+    ) -> Result<bool, StorageError> {
         let mut table = SegmentTable::default();
         table.restore(added).map_err(|error| unreadable_manifest_error(&error))?;
         self.table.lock().update(removed, table);
@@ -443,7 +442,7 @@ impl Segments for RemoteShard {
         self.evict_entries_below(end);
     }
 
-    async fn list_except(&self, skipped: &[SegmentId]) -> Result<Vec<CompressedSegment>, SegmentError> {
+    async fn list_except(&self, skipped: &[SegmentId]) -> Result<Vec<CompressedSegment>, StorageError> {
         let table = self.table.lock();
         let listed = table.current().filter(|stored| skipped.binary_search(&stored.info.id).is_err());
         Ok(listed.map(|stored| stored.info.clone()).collect())
@@ -453,7 +452,7 @@ impl Segments for RemoteShard {
         true
     }
 
-    async fn merge(&self, merge: &Merge, kind: MergeKind) -> Result<Option<SegmentInfo>, SegmentError> {
+    async fn merge(&self, merge: &Merge, kind: MergeKind) -> Result<Option<SegmentInfo>, StorageError> {
         self.delete_abandoned_parts().await?;
         let inputs = self.merge_inputs(merge)?;
         let extents = inputs.iter().flat_map(|stored| stored.info.extents.iter()).map(|(_, extent)| extent);
@@ -472,12 +471,12 @@ impl Segments for RemoteShard {
         self.table.lock().replaced()
     }
 
-    async fn delete(&self, id: SegmentId) -> Result<(), SegmentError> {
+    async fn delete(&self, id: SegmentId) -> Result<(), StorageError> {
         self.delete_abandoned_parts().await?;
         let Ok(stored) = self.table.lock().get(id) else { return Ok(()) };
         if stored.info.slots.end > self.head() {
             let what = format!("segment {id} holds slots that the journal, from {} on, needs", self.head());
-            return Err(SegmentError::Io(what));
+            return Err(StorageError::no_response(what));
         }
         self.table.lock().deleting.insert(id);
         if stored.data_bytes > 0 {
@@ -495,29 +494,29 @@ impl Segments for RemoteShard {
             self.log.delete(&blobs).await.map_err(io)?;
         }
         if !entries.is_empty() {
-            self.driver.delete(&entries).await.map_err(|error| SegmentError::Io(error.0))?;
+            self.driver.delete(&entries).await.map_err(StorageError::no_response)?;
         }
         self.table.lock().remove(id);
         self.cache.evict(&self.index_name(&stored.blob_name), stored.index_bytes);
         Ok(())
     }
 
-    async fn check(&self, dead: &[SegmentId]) -> Result<StorageCheck, SegmentError> {
+    async fn check(&self, dead: &[SegmentId]) -> Result<StorageCheck, StorageError> {
         Ok(self.compare_with_stores(dead, &self.list_entries_if_any_is_retained().await?).await?.0)
     }
 
-    async fn sweep(&self) -> Result<(), SegmentError> {
+    async fn sweep(&self) -> Result<(), StorageError> {
         self.sweep_leftovers().await
     }
 
-    async fn tier(&self, tiering: Tiering<'_>) -> Result<(), SegmentError> {
+    async fn tier(&self, tiering: Tiering<'_>) -> Result<(), StorageError> {
         match &self.tiers {
             Some(tiers) => self.copy_and_evict(tiers, tiering).await,
             None => Ok(()),
         }
     }
 
-    async fn heal(&self, id: SegmentId, batch: Option<&BatchAt>) -> Result<bool, SegmentError> {
+    async fn heal(&self, id: SegmentId, batch: Option<&BatchAt>) -> Result<bool, StorageError> {
         let stored = self.table.lock().get(id)?;
         let part = match batch.map(|batch| batch.place) {
             Some(Place::Segment { position, .. }) => Some(&stored.parts[stored.part_at(position)?]),
@@ -558,7 +557,7 @@ impl MergeSink for MergeBuffer {
         partition: PartitionId,
         batches: &[BatchAt],
         values: Vec<Bytes>,
-    ) -> Result<(), SegmentError> {
+    ) -> Result<(), StorageError> {
         self.batches.extend(batches.iter().map(|batch| (partition, *batch)));
         // Copy the bytes, because a slice would pin a whole cache block for each small batch.
         self.values.extend(values.iter().map(|value| vec![Bytes::copy_from_slice(value)]));

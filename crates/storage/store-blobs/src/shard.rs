@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{
-    BlobInfo, Blobs, Driver, DriverError, Key, Lifetimes, Listing, Name, PutError, Small, SpacePressure,
+    BlobInfo, Blobs, Driver, Key, Lifetimes, Listing, Name, PutError, Small, SpacePressure, StorageError,
     Value, WriteGate, Written, value_bytes,
 };
 use parking_lot::Mutex;
@@ -144,7 +144,7 @@ impl RemoteShard {
 #[deny(clippy::missing_trait_methods)]
 #[async_trait]
 impl Driver for RemoteShard {
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+    async fn get(&self, name: Name) -> Result<Option<Value>, StorageError> {
         let Name::Entry(key) = name else { return self.driver.get(name).await };
         if let Some(value) = self.entries.get(key) {
             return Ok(Some(value));
@@ -156,7 +156,7 @@ impl Driver for RemoteShard {
         Ok(value)
     }
 
-    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
+    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, StorageError> {
         let Name::Entry(key) = name else { return self.driver.get_small(name, bytes_max).await };
         if let Some(value) = self.entries.get(key) {
             return Ok(Small::Value(Some(value)));
@@ -172,11 +172,11 @@ impl Driver for RemoteShard {
         self.driver.gets_ahead()
     }
 
-    async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, DriverError> {
+    async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, StorageError> {
         self.driver.get_entry_range(key, range).await
     }
 
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         match listing {
             // A wrapper may not forward `list_for_trim`, and its trims must not see retained entries either.
             Listing::EntriesBelow(end) => Ok(self.select_trimmable(self.driver.list(listing).await?, end)),
@@ -184,7 +184,7 @@ impl Driver for RemoteShard {
         }
     }
 
-    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
+    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, StorageError> {
         let confirmed = self.driver.confirm(name, prefix).await;
         if !matches!(confirmed, Ok(true)) {
             // Evict the entry, because after a failover this key may hold a different one.
@@ -221,14 +221,14 @@ impl Driver for RemoteShard {
         self.driver.pressure()
     }
 
-    async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         match listing {
             Listing::EntriesBelow(end) => self.list_trimmable_entries(end).await,
             Listing::Heads | Listing::EntriesFrom(_) => self.driver.list_for_trim(listing).await,
         }
     }
 
-    async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
+    async fn delete(&self, names: &[Name]) -> Result<(), StorageError> {
         self.entries.evict(names);
         self.driver.delete(names).await
     }

@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use klamm_model::Slot;
-use klamm_store::{BlobInfo, SegmentError};
+use klamm_store::{BlobInfo, StorageError};
 
 use crate::{RemoteShard, parts::BlobName, segments::io};
 
@@ -12,7 +12,7 @@ use crate::{RemoteShard, parts::BlobName, segments::io};
 const PLAUSIBLE_SEGMENTS_MAX: usize = 4;
 
 impl RemoteShard {
-    pub(crate) async fn sweep_leftovers(&self) -> Result<(), SegmentError> {
+    pub(crate) async fn sweep_leftovers(&self) -> Result<(), StorageError> {
         let (check, leftovers) = self.compare_with_stores(&[], &[]).await?;
         let bytes: u64 = leftovers.iter().map(|blob| blob.bytes).sum();
         if leftovers.len() > PLAUSIBLE_SEGMENTS_MAX

@@ -13,7 +13,7 @@ use std::{
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use klamm_model::{Bug, Epoch, Slot, planted};
 use klamm_store::{
-    CompressedSegment, Key, ManifestEntry, SegmentError, SegmentId, SegmentInfo,
+    CompressedSegment, Item, Key, ManifestEntry, SegmentId, SegmentInfo, StorageError,
     index::{IndexError, decode_directory, directory_bytes, encode_directory},
 };
 
@@ -118,11 +118,11 @@ impl StoredSegment {
     }
 
     /// Returns the index in `parts` of the part that contains this position of the segment.
-    pub(crate) fn part_at(&self, position: u64) -> Result<usize, SegmentError> {
+    pub(crate) fn part_at(&self, position: u64) -> Result<usize, StorageError> {
         let number = self.parts.partition_point(|part| part.end() <= position);
         if number == self.parts.len() {
             let what = format!("its index names position {position}, and it has {} bytes", self.data_bytes);
-            return Err(SegmentError::Damaged { id: self.info.id, what });
+            return Err(StorageError::Damaged(Item::Segment(self.info.id), what));
         }
         Ok(number)
     }
@@ -228,8 +228,8 @@ impl SegmentTable {
         }
     }
 
-    pub(crate) fn get(&self, id: SegmentId) -> Result<Arc<StoredSegment>, SegmentError> {
-        self.segments.get(&id).cloned().ok_or(SegmentError::Gone(id))
+    pub(crate) fn get(&self, id: SegmentId) -> Result<Arc<StoredSegment>, StorageError> {
+        self.segments.get(&id).cloned().ok_or(StorageError::Absent(Item::Segment(id)))
     }
 
     /// Returns true if the stores must have all blobs of a segment.

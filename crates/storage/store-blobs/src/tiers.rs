@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_model::{Bug, PartitionId, planted};
 use klamm_store::{
-    BatchCheck, BlobError, BlobInfo, Blobs, Extent, Keep, KeepOf, Place, SegmentError, Tiering, Value,
+    BatchCheck, BlobInfo, Blobs, Extent, Item, Keep, KeepOf, Place, StorageError, Tiering, Value,
 };
 use parking_lot::Mutex;
 
@@ -63,7 +63,7 @@ impl Tiers {
         cluster: [u8; 16],
         folder: &str,
         bytes: &BTreeMap<&str, u64>,
-    ) -> Result<(), BlobError> {
+    ) -> Result<(), StorageError> {
         if self.contents.lock().is_listed {
             return Ok(());
         }
@@ -83,14 +83,14 @@ impl Tiers {
 
     /// Checks that the far store belongs to this cluster, and that it is the one that the other brokers use. Writes the markers on first
     /// use.
-    async fn check_far_store_marker(&self, cluster: [u8; 16]) -> Result<(), BlobError> {
+    async fn check_far_store_marker(&self, cluster: [u8; 16]) -> Result<(), StorageError> {
         let (found, is_marked) =
             (self.far.get(MARKER_BLOB_NAME).await?, self.near.get(MARKER_BLOB_NAME).await?.is_some());
         let label = self.far.get(Label::NAME).await?.map(|label| Label::decode(&label));
         let is_foreign = label.is_some_and(|label| !label.is_ok_and(|label| label.cluster == cluster));
         match found {
             _ if is_foreign || found.as_ref().is_some_and(|found| found[..] != cluster) => {
-                return Err(BlobError(
+                return Err(StorageError::Unavailable(
                     "it has another cluster's records; give each cluster its own prefix".to_owned(),
                 ));
             }
@@ -99,7 +99,7 @@ impl Tiers {
             None if is_marked => {
                 let reason =
                     "it is not the object store that this cluster has used; give all brokers the same one";
-                return Err(BlobError(reason.to_owned()));
+                return Err(StorageError::Unavailable(reason.to_owned()));
             }
             None => self.far.put(MARKER_BLOB_NAME, vec![Bytes::copy_from_slice(&cluster)]).await?,
         }
@@ -115,7 +115,7 @@ impl Tiers {
     }
 
     /// Performs the deferred deletes in the far store.
-    async fn flush_pending_deletes(&self) -> Result<(), BlobError> {
+    async fn flush_pending_deletes(&self) -> Result<(), StorageError> {
         let names: Vec<_> = {
             let contents = &mut *self.contents.lock();
             // A listing may have found these blobs after their deletes were queued. If one is still in use, its near copy is the only one.
@@ -131,7 +131,7 @@ impl Tiers {
         Ok(())
     }
 
-    async fn put_far(&self, name: &str, mut bytes: Bytes) -> Result<(), BlobError> {
+    async fn put_far(&self, name: &str, mut bytes: Bytes) -> Result<(), StorageError> {
         if planted(Bug::CopyWithoutTail) {
             bytes.truncate(bytes.len() / 2);
         }
@@ -141,10 +141,10 @@ impl Tiers {
     }
 
     /// Deletes a blob from the near store, if the far store still returns its byte at `probed`. Otherwise the next round copies it again.
-    async fn evict_from_near(&self, name: &str, probed: u64) -> Result<(), BlobError> {
+    async fn evict_from_near(&self, name: &str, probed: u64) -> Result<(), StorageError> {
         if self.far.get_range(name, probed..probed + 1).await?.is_none_or(|byte| byte.is_empty()) {
             self.invalidate();
-            return Err(BlobError(format!(
+            return Err(StorageError::Unavailable(format!(
                 "the object store has lost {name}, so it stays on the disks and is copied again"
             )));
         }
@@ -155,17 +155,17 @@ impl Tiers {
 
 #[async_trait]
 impl Blobs for Tiers {
-    async fn put(&self, name: &str, value: Value) -> Result<(), BlobError> {
+    async fn put(&self, name: &str, value: Value) -> Result<(), StorageError> {
         self.near.put(name, value).await?;
         self.contents.lock().near.insert(name.to_owned());
         Ok(())
     }
 
-    async fn get(&self, name: &str) -> Result<Option<Bytes>, BlobError> {
+    async fn get(&self, name: &str) -> Result<Option<Bytes>, StorageError> {
         self.get_range(name, 0..u64::MAX).await
     }
 
-    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError> {
+    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, StorageError> {
         if self.is_in_near_store(name) || !self.is_in_far_store(name) {
             match self.near.get_range(name, range.clone()).await {
                 Ok(Some(bytes)) => return Ok(Some(bytes)),
@@ -184,7 +184,7 @@ impl Blobs for Tiers {
         self.near.read_local(name, ranges).await
     }
 
-    async fn heal(&self, name: &str) -> Result<bool, BlobError> {
+    async fn heal(&self, name: &str) -> Result<bool, StorageError> {
         if !self.is_in_far_store(name) {
             return self.near.heal(name).await;
         }
@@ -194,7 +194,7 @@ impl Blobs for Tiers {
         Ok(true)
     }
 
-    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, BlobError> {
+    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, StorageError> {
         let mut all = self.near.list(folder).await?;
         all.extend(self.far.list(folder).await?);
         all.sort_unstable();
@@ -203,7 +203,7 @@ impl Blobs for Tiers {
     }
 
     /// Deletes the blobs from the near store immediately. The deletes in the far store are deferred until the next round of copying.
-    async fn delete(&self, names: &[String]) -> Result<(), BlobError> {
+    async fn delete(&self, names: &[String]) -> Result<(), StorageError> {
         self.near.delete(names).await?;
         let known = &mut *self.contents.lock();
         for name in names {
@@ -222,7 +222,7 @@ impl RemoteShard {
         &self,
         tiers: &Tiers,
         tiering: Tiering<'_>,
-    ) -> Result<(), SegmentError> {
+    ) -> Result<(), StorageError> {
         let segments: Vec<_> =
             self.table.lock().current().filter(|stored| stored.data_bytes > 0).cloned().collect();
         let names_of = |stored: &Arc<StoredSegment>| -> Vec<Arc<str>> {
@@ -248,7 +248,7 @@ impl RemoteShard {
                     Ok(None) => continue,
                     Ok(Some(bytes)) => tiers.put_far(name, bytes).await.map_err(io)?,
                     // The segment was replaced. Any of its parts that are still needed are copied with its successor.
-                    Err(SegmentError::Gone(_)) => break,
+                    Err(StorageError::Absent(_)) => break,
                     // One failed part must not block the copying of the others.
                     Err(error) => {
                         result = Err(error);
@@ -287,7 +287,7 @@ impl RemoteShard {
         number: usize,
         batches: &mut Option<Vec<PartBatches>>,
         check: BatchCheck,
-    ) -> Result<Option<Bytes>, SegmentError> {
+    ) -> Result<Option<Bytes>, StorageError> {
         let (id, part) = (stored.info.id, &stored.parts[number]);
         let name = self.segment_name(&part.blob_name);
         for is_repaired in [false, true] {
@@ -309,7 +309,7 @@ impl RemoteShard {
                 break;
             }
         }
-        Err(SegmentError::Damaged { id, what: "it stays on the disks, and is not copied".to_owned() })
+        Err(StorageError::Damaged(Item::Segment(id), "it stays on the disks, and is not copied".to_owned()))
     }
 }
 

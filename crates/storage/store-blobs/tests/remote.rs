@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_model::{PartitionId, ShardId};
 use klamm_store::{
-    BatchAt, BlobError, BlobInfo, Blobs, Driver, Name, Value, Written, flatten,
+    BatchAt, BlobInfo, Blobs, Driver, Item, Name, StorageError, Value, Written, flatten,
     memory::{MemoryBlobs, MemoryStore},
     suite::{self, Harness},
 };
@@ -102,7 +102,7 @@ async fn a_sweep_removes_what_earlier_owners_left() {
 async fn missing_segment_is_damage_unless_a_successor_took_over() {
     use klamm_model::{Epoch, Slot, TopicId};
     use klamm_store::{
-        BatchTime, Carrier, Claim, Key, Nonce, Place, SegmentError, Segments as _, acquire,
+        BatchTime, Carrier, Claim, Key, Nonce, Place, Segments as _, StorageError, acquire,
         entry::HEADER_BYTES,
     };
     let remote = RemoteHarness::default();
@@ -135,10 +135,10 @@ async fn missing_segment_is_damage_unless_a_successor_took_over() {
     remote.index.delete(&all).await.unwrap();
 
     let lost = first.index(segment.id, &segment.extents[0]).await;
-    assert!(matches!(lost, Err(SegmentError::Damaged { .. })), "{lost:?}");
+    assert!(matches!(lost, Err(StorageError::Damaged(..))), "{lost:?}");
     acquire(&Carrier::new(remote.handle().await, suite::SHARD), claim(2)).await.unwrap();
     let removed = first.index(segment.id, &segment.extents[0]).await;
-    assert_eq!(removed, Err(SegmentError::Gone(segment.id)));
+    assert_eq!(removed, Err(StorageError::Absent(Item::Segment(segment.id))));
 }
 
 #[tokio::test]
@@ -172,31 +172,31 @@ struct Undeletable(MemoryBlobs);
 
 #[async_trait]
 impl Blobs for Undeletable {
-    async fn put(&self, name: &str, value: Value) -> Result<(), BlobError> {
+    async fn put(&self, name: &str, value: Value) -> Result<(), StorageError> {
         self.0.put(name, value).await
     }
 
-    async fn get(&self, name: &str) -> Result<Option<Bytes>, BlobError> {
+    async fn get(&self, name: &str) -> Result<Option<Bytes>, StorageError> {
         self.0.get(name).await
     }
 
-    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError> {
+    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, StorageError> {
         self.0.get_range(name, range).await
     }
 
-    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, BlobError> {
+    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, StorageError> {
         self.0.list(folder).await
     }
 
-    async fn delete(&self, _: &[String]) -> Result<(), BlobError> {
-        Err(BlobError("the store is down".to_owned()))
+    async fn delete(&self, _: &[String]) -> Result<(), StorageError> {
+        Err(StorageError::Unavailable("the store is down".to_owned()))
     }
 }
 
 #[tokio::test]
 async fn a_half_deleted_segment_is_not_damage() {
     use klamm_model::{Epoch, Slot, TopicId};
-    use klamm_store::{BatchTime, Key, Place, SegmentError, Segments as _, entry::HEADER_BYTES};
+    use klamm_store::{BatchTime, Key, Place, Segments as _, StorageError, entry::HEADER_BYTES};
     let (log, index) = (Arc::new(Undeletable(MemoryBlobs::default())), Arc::new(MemoryBlobs::default()));
     let journal = Arc::new(MemoryStore::default());
     let shard = Arc::new(RemoteShard::new(suite::SHARD, journal, log, index, BlockCache::new(1 << 20)));
@@ -211,7 +211,10 @@ async fn a_half_deleted_segment_is_not_damage() {
 
     let error = klamm_store::Segments::delete(&*shard, segment.id).await.unwrap_err();
     assert!(error.to_string().contains("the store is down"), "{error}");
-    assert_eq!(shard.index(segment.id, &segment.extents[0]).await, Err(SegmentError::Gone(segment.id)));
+    assert_eq!(
+        shard.index(segment.id, &segment.extents[0]).await,
+        Err(StorageError::Absent(Item::Segment(segment.id)))
+    );
 }
 
 #[tokio::test]

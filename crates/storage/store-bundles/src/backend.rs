@@ -8,8 +8,8 @@ use futures_util::future::BoxFuture;
 use klamm_env::Clock;
 use klamm_model::ShardId;
 use klamm_store::{
-    Backend, BlobError, Blobs, ConnectError, Driver, DriverError, HeldCounts, Pace, StagedLocation, Staging,
-    StagingWriter, Usage,
+    Backend, Blobs, ConnectError, Driver, HeldCounts, Pace, StagedLocation, Staging, StagingWriter,
+    StorageError, Usage,
 };
 use parking_lot::Mutex;
 use tokio::{sync::watch, task::JoinSet};
@@ -70,7 +70,7 @@ impl BundlingBackend {
     ///
     /// # Errors
     /// If the store fails, or a later release wrote a bundle.
-    pub async fn unchained_driver(&self, shard: ShardId) -> Result<Arc<dyn Driver>, DriverError> {
+    pub async fn unchained_driver(&self, shard: ShardId) -> Result<Arc<dyn Driver>, StorageError> {
         Ok(Arc::new(UnchainedDriver::open(Arc::clone(&self.shared), shard).await?))
     }
 
@@ -152,7 +152,10 @@ impl Staging for BundlingBackend {
         }
     }
 
-    fn read<'a>(&'a self, location: &'a StagedLocation) -> BoxFuture<'a, Result<Option<Bytes>, BlobError>> {
+    fn read<'a>(
+        &'a self,
+        location: &'a StagedLocation,
+    ) -> BoxFuture<'a, Result<Option<Bytes>, StorageError>> {
         self.shared.blobs.get_range(&location.name, location.range.clone())
     }
 }

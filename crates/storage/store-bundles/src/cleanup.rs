@@ -9,7 +9,7 @@ use std::{
 use futures_util::TryStreamExt as _;
 use klamm_env::{Backoff, LogLimit};
 use klamm_model::{Bug, ShardId, planted};
-use klamm_store::DriverError;
+use klamm_store::StorageError;
 use tokio::{sync::watch, time::sleep};
 
 use crate::{
@@ -59,7 +59,7 @@ fn shards_with_due_head_reads(state: &mut State, now: Duration) -> BTreeSet<Shar
     shards
 }
 
-async fn delete_unneeded_logs(shared: &Shared) -> Result<(), DriverError> {
+async fn delete_unneeded_logs(shared: &Shared) -> Result<(), StorageError> {
     let (mut ids, mut names, mut uncertain) = (Vec::new(), Vec::new(), Vec::new());
     for (id, log) in &shared.state.lock().closed {
         if log.last_keys.is_empty() && Arc::strong_count(&log.pin) == 1 {
@@ -102,7 +102,7 @@ pub(crate) async fn sweep(shared: Arc<Shared>, mut live: watch::Receiver<LiveWri
 async fn adopt_abandoned_logs(
     shared: &Shared,
     live: &watch::Receiver<LiveWriters>,
-) -> Result<(), DriverError> {
+) -> Result<(), StorageError> {
     let blobs = shared.blobs.list(FOLDER).await.map_err(driver_error)?;
     let unsealed = blobs.iter().filter(|blob| blob.bytes != SEAL.len() as u64);
     let logs: BTreeMap<_, _> = unsealed.filter_map(|blob| LogId::parse(&blob.name)).collect();
@@ -129,20 +129,20 @@ async fn adopt_abandoned_logs(
     result
 }
 
-async fn seal_and_read(shared: &Shared, id: LogId) -> Result<ClosedLog, DriverError> {
-    let end = shared.reader.seal(id).await.map_err(|error| DriverError::new(&id.folder(), error))?;
+async fn seal_and_read(shared: &Shared, id: LogId) -> Result<ClosedLog, StorageError> {
+    let end = shared.reader.seal(id).await.map_err(|error| StorageError::failed(&id.folder(), error))?;
     let (mut last_keys, mut directories) = (BTreeMap::new(), shared.reader.directories(id, 0..end));
     let mut missing = Vec::new();
     while let Some((number, rows)) = directories.try_next().await? {
         missing.extend(rows.is_none().then_some(number));
-        let rows = rows.transpose().map_err(|error| DriverError::new(&id.bundle_name(number), error))?;
+        let rows = rows.transpose().map_err(|error| StorageError::failed(&id.bundle_name(number), error))?;
         rows.into_iter().flatten().for_each(|row| raise(&mut last_keys, row.shard, row.key));
     }
     shared.reader.confirm_missing(id, &missing).await?;
     Ok(ClosedLog { last_keys, may_have_seal: true, ..ClosedLog::default() })
 }
 
-async fn retry<F: Future<Output = Result<(), DriverError>>>(shared: &Shared, attempt: impl Fn() -> F) {
+async fn retry<F: Future<Output = Result<(), StorageError>>>(shared: &Shared, attempt: impl Fn() -> F) {
     let (mut failures, log_limit) = (0u32, LogLimit::once_per_minute());
     while let Err(error) = attempt().await {
         failures = failures.saturating_add(1);

@@ -16,8 +16,8 @@ use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use klamm_model::{Bug, ShardId, Slot, planted};
 use klamm_store::{
-    Carrier, Driver, DriverError, EntryKind, Head, Header, Journal as _, Key, LARGE_PUT_BYTES, Listing, Name,
-    PutError, Small, SpacePressure, Staged, Value, WriteGate, Written, flatten, small, value_bytes,
+    Carrier, Driver, EntryKind, Head, Header, Journal as _, Key, LARGE_PUT_BYTES, Listing, Name, PutError,
+    Small, SpacePressure, Staged, StorageError, Value, WriteGate, Written, flatten, small, value_bytes,
 };
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -115,7 +115,7 @@ pub(crate) async fn confirm_direct(
     direct: &dyn Driver,
     name: Name,
     prefix: &[u8],
-) -> Result<bool, DriverError> {
+) -> Result<bool, StorageError> {
     if direct.confirm(name, prefix).await? {
         return Ok(true);
     }
@@ -124,9 +124,9 @@ pub(crate) async fn confirm_direct(
 }
 
 /// Reads the key of a shard's head from the store.
-pub(crate) async fn read_head(shared: &Arc<Shared>, shard: ShardId) -> Result<Option<Key>, DriverError> {
+pub(crate) async fn read_head(shared: &Arc<Shared>, shard: ShardId) -> Result<Option<Key>, StorageError> {
     let journal = Carrier::new(Arc::new(BundlingDriver::new(Arc::clone(shared), shard)), shard);
-    let head = journal.head().await.map_err(|error| DriverError::new("read a head marker", error))?;
+    let head = journal.head().await.map_err(|error| StorageError::failed("read a head marker", error))?;
     Ok(head.map(|head| Key { epoch: head.key_epoch, slot: head.slot }))
 }
 
@@ -163,7 +163,7 @@ impl BundlingDriver {
         let log = self.index.lock().log_of(key);
         let Some(log) = log.filter(|_| !planted(Bug::SkipBundleSeal)) else { return Ok(()) };
         let end = self.shared.reader.seal(log).await?;
-        self.index_below(log, end).await.map_err(|error| PutError::Unknown(error.0))?;
+        self.index_below(log, end).await.map_err(|error| PutError::Unknown(error.to_string()))?;
         let index = self.index.lock();
         if index.entries.contains_key(&key) || index.may_be_damaged(key) {
             Err(PutError::Exists)
@@ -174,7 +174,7 @@ impl BundlingDriver {
 
     /// Indexes a log's bundles below a number that a listing or a seal has proven. A missing bundle counts as damaged, unless the log is
     /// being deleted (rule 7).
-    async fn index_below(&self, log: LogId, end: u32) -> Result<(), DriverError> {
+    async fn index_below(&self, log: LogId, end: u32) -> Result<(), StorageError> {
         let start = *self.index.lock().cursors.entry(log).or_default();
         let (mut missing, mut later) = (Vec::new(), Vec::new());
         let mut directories = self.shared.reader.directories(log, start..end);
@@ -202,7 +202,7 @@ impl BundlingDriver {
     }
 
     /// Returns true if a remaining bundle has an entry that its shard has not trimmed. No broker deletes any part of such a log (rule 6).
-    async fn is_needed_by_any_shard(&self, log: LogId, end: u32) -> Result<bool, DriverError> {
+    async fn is_needed_by_any_shard(&self, log: LogId, end: u32) -> Result<bool, StorageError> {
         let (mut last_keys, mut directories) = (BTreeMap::new(), self.shared.reader.directories(log, 0..end));
         while let Some((_, rows)) = directories.try_next().await? {
             rows.into_iter().flatten().flatten().for_each(|row| raise(&mut last_keys, row.shard, row.key));
@@ -234,14 +234,14 @@ impl BundlingDriver {
         }
     }
 
-    async fn index_whole_log(&self, log: LogId) -> Result<(), DriverError> {
+    async fn index_whole_log(&self, log: LogId) -> Result<(), StorageError> {
         let end = self.shared.reader.find_end(log).await?;
         self.index_below(log, end.number).await
     }
 
     /// Reads on in a key's log until it has found this key or a later one, or the log ends. A reader that follows the owner closely makes
     /// one get for each bundle.
-    async fn index_up_to(&self, key: Key) -> Result<(), DriverError> {
+    async fn index_up_to(&self, key: Key) -> Result<(), StorageError> {
         let mut window = 1;
         loop {
             let (log, cursor) = {
@@ -262,7 +262,7 @@ impl BundlingDriver {
         }
     }
 
-    async fn get_indexed(&self, name: Name) -> Result<Option<Value>, DriverError> {
+    async fn get_indexed(&self, name: Name) -> Result<Option<Value>, StorageError> {
         let Name::Entry(key) = name else { return Ok(None) };
         let location = self.index.lock().entries.get(&key).cloned();
         let Some(EntryLocation { log, bundle, range }) = location else { return Ok(None) };
@@ -288,7 +288,7 @@ impl BundlingDriver {
 #[deny(clippy::missing_trait_methods)]
 #[async_trait]
 impl Driver for BundlingDriver {
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+    async fn get(&self, name: Name) -> Result<Option<Value>, StorageError> {
         if let Name::Entry(key) = name {
             self.index_up_to(key).await?;
         }
@@ -302,7 +302,7 @@ impl Driver for BundlingDriver {
         })
     }
 
-    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
+    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, StorageError> {
         if let Some(value) = self.get_indexed(name).await? {
             return Ok(small(Some(value), bytes_max));
         }
@@ -317,12 +317,12 @@ impl Driver for BundlingDriver {
         self.direct.gets_ahead()
     }
 
-    async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, DriverError> {
+    async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, StorageError> {
         self.direct.get_entry_range(key, range).await
     }
 
     /// Includes bundled entries only for `EntriesFrom`, and only those of that key's log. They can prove the loss of an earlier bundle.
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         let mut names = self.direct.list(listing).await?;
         let Listing::EntriesFrom(from) = listing else { return Ok(names) };
         let Some(log) = self.index.lock().log_of(from) else { return Ok(names) };
@@ -334,7 +334,7 @@ impl Driver for BundlingDriver {
     }
 
     /// A bundle that can be read is durable ([`klamm_store::Blobs::can_create`]).
-    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
+    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, StorageError> {
         let is_bundled = matches!(name, Name::Entry(key) if self.index.lock().entries.contains_key(&key));
         Ok(is_bundled || confirm_direct(&*self.direct, name, prefix).await?)
     }
@@ -387,7 +387,7 @@ impl Driver for BundlingDriver {
         self.direct.pressure()
     }
 
-    async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         let now = self.shared.clock.monotonic();
         let missing = self.direct_names.lock().missing_listing(listing, now);
         if let Some(missing) = missing {
@@ -397,7 +397,7 @@ impl Driver for BundlingDriver {
         Ok(self.direct_names.lock().select(listing))
     }
 
-    async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
+    async fn delete(&self, names: &[Name]) -> Result<(), StorageError> {
         self.direct.delete(names).await?;
         self.direct_names.lock().remove(names);
         Ok(())

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use klamm_model::ShardId;
 use klamm_store::{
-    Admission, BlobError, Bundled, Key, LARGE_PUT_BYTES, Staged, StagedLocation, StagingWriter, Value,
+    Admission, Bundled, Key, LARGE_PUT_BYTES, Staged, StagedLocation, StagingWriter, StorageError, Value,
     WriteGate, value_bytes,
 };
 use tokio::sync::Notify;
@@ -110,7 +110,7 @@ impl WriteGate for Gate {
 }
 
 impl StagingWriter for Gate {
-    fn stage(&self, value: Value) -> BoxFuture<'static, Result<Staged, BlobError>> {
+    fn stage(&self, value: Value) -> BoxFuture<'static, Result<Staged, StorageError>> {
         let (shared, mut state) = (Arc::clone(&self.shared), self.shared.state.lock());
         let bundled = if self.is_writing(&mut state) { state.enqueue(None, &value) } else { None };
         Box::pin(async move {
@@ -125,7 +125,7 @@ impl StagingWriter for Gate {
 }
 
 /// Puts staged bytes as a blob of their own. It is registered for deletion first, so a canceled put leaves nothing behind.
-async fn stage_alone(shared: &Shared, value: Value) -> Result<Staged, BlobError> {
+async fn stage_alone(shared: &Shared, value: Value) -> Result<Staged, StorageError> {
     let (name, pin) = {
         let mut state = shared.state.lock();
         let id = state.new_log_id();

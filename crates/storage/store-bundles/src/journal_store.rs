@@ -11,8 +11,8 @@ use bytes::Bytes;
 use futures_util::future::try_join;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{
-    Backend, Blobs, ConnectError, Driver, DriverError, Header, Key, Listing, Name, Pace, PutError, Small,
-    SpacePressure, Usage, Value, WriteGate, Written,
+    Backend, Blobs, ConnectError, Driver, Header, Key, Listing, Name, Pace, PutError, Small, SpacePressure,
+    StorageError, Usage, Value, WriteGate, Written,
     entry::{HEADER_BYTES, crc32c},
     flatten, value_bytes,
 };
@@ -116,10 +116,10 @@ fn bare_header(value: &Value) -> Option<Bytes> {
 }
 
 /// Restores a crossing Takeover that was read from the bucket.
-fn decode_crossing(value: Value) -> Result<Value, DriverError> {
+fn decode_crossing(value: Value) -> Result<Value, StorageError> {
     let Some(stored) = bare_header(&value) else { return Ok(value) };
     if is_crossing(&stored) {
-        return Err(DriverError(format!(
+        return Err(StorageError::Unavailable(format!(
             "the journal has reached epoch {FIRST_DATABASE_EPOCH} in the object store, so it can't use store.journal"
         )));
     }
@@ -147,11 +147,11 @@ impl RoutingDriver {
 #[deny(clippy::missing_trait_methods)]
 #[async_trait]
 impl Driver for RoutingDriver {
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+    async fn get(&self, name: Name) -> Result<Option<Value>, StorageError> {
         self.store_of(name).get(name).await?.map(decode_crossing).transpose()
     }
 
-    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
+    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, StorageError> {
         Ok(match self.store_of(name).get_small(name, bytes_max).await? {
             Small::Value(value) => Small::Value(value.map(decode_crossing).transpose()?),
             Small::Larger => Small::Larger,
@@ -162,11 +162,11 @@ impl Driver for RoutingDriver {
         self.bucket.gets_ahead().max(self.database.gets_ahead())
     }
 
-    async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, DriverError> {
+    async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, StorageError> {
         self.store_of(Name::Entry(key)).get_entry_range(key, range).await
     }
 
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         match listing {
             Listing::Heads => self.bucket.list(listing).await,
             Listing::EntriesFrom(key) if is_in_database(Name::Entry(key)) => {
@@ -183,7 +183,7 @@ impl Driver for RoutingDriver {
         }
     }
 
-    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
+    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, StorageError> {
         self.store_of(name).confirm(name, encode_crossing(prefix).as_deref().unwrap_or(prefix)).await
     }
 
@@ -213,11 +213,11 @@ impl Driver for RoutingDriver {
         self.database.pressure().or_else(|| self.bucket.pressure())
     }
 
-    async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         self.list(listing).await
     }
 
-    async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
+    async fn delete(&self, names: &[Name]) -> Result<(), StorageError> {
         let (later, earlier): (Vec<_>, Vec<_>) = names.iter().partition(|name| is_in_database(**name));
         self.kept.forget(&later);
         for (store, names) in [(&self.database, later), (&self.bucket, earlier)] {

@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream, stream::BoxStream};
 use klamm_model::{Bug, planted};
-use klamm_store::{BlobError, Blobs, DriverError, PutError};
+use klamm_store::{Blobs, PutError, StorageError};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
@@ -67,8 +67,8 @@ pub(crate) struct LogReader {
     cache: Mutex<PrefixCache>,
 }
 
-pub(crate) fn driver_error(error: BlobError) -> DriverError {
-    DriverError(error.0)
+pub(crate) fn driver_error(error: StorageError) -> StorageError {
+    error
 }
 
 impl LogReader {
@@ -77,7 +77,7 @@ impl LogReader {
     }
 
     /// Returns the start of a bundle. Absence and damage are not cached.
-    async fn prefix(&self, log: LogId, number: u32) -> Result<Option<Bytes>, DriverError> {
+    async fn prefix(&self, log: LogId, number: u32) -> Result<Option<Bytes>, StorageError> {
         let (cell, name) = (self.cache.lock().cell((log, number)), log.bundle_name(number));
         let read = || async {
             match self.blobs.get_range(&name, 0..PREFIX_BYTES as u64).await {
@@ -99,7 +99,7 @@ impl LogReader {
         &self,
         log: LogId,
         numbers: Range<u32>,
-    ) -> BoxStream<'_, Result<Directory, DriverError>> {
+    ) -> BoxStream<'_, Result<Directory, StorageError>> {
         let read = move |number| async move {
             let prefix = self.prefix(log, number).await?;
             Ok((number, prefix.map(|prefix| decode_directory(&prefix))))
@@ -113,7 +113,7 @@ impl LogReader {
         log: LogId,
         number: u32,
         range: Range<u64>,
-    ) -> Result<Option<Bytes>, DriverError> {
+    ) -> Result<Option<Bytes>, StorageError> {
         let cached = self.cache.lock().cells.get(&(log, number)).and_then(|(cell, _)| cell.get().cloned());
         if let Some(entry) =
             cached.as_ref().and_then(|bytes| bytes.get(range.start as usize..range.end as usize))
@@ -127,13 +127,13 @@ impl LogReader {
     }
 
     /// Lists the sizes of a log's bundles and seals, by their numbers.
-    async fn list(&self, log: LogId) -> Result<BTreeMap<u32, u64>, DriverError> {
+    async fn list(&self, log: LogId) -> Result<BTreeMap<u32, u64>, StorageError> {
         let blobs = self.blobs.list(&log.folder()).await.map_err(driver_error)?;
         Ok(blobs.iter().filter_map(|blob| Some((LogId::parse(&blob.name)?.1?, blob.bytes))).collect())
     }
 
     /// Fails if the store still lists a bundle that it has reported as missing.
-    pub(crate) async fn confirm_missing(&self, log: LogId, numbers: &[u32]) -> Result<(), DriverError> {
+    pub(crate) async fn confirm_missing(&self, log: LogId, numbers: &[u32]) -> Result<(), StorageError> {
         if numbers.is_empty() {
             return Ok(());
         }
@@ -141,11 +141,11 @@ impl LogReader {
         // A late seal can take the number of a deleted bundle.
         let is_listed = |number: &&u32| listed.get(number).is_some_and(|bytes| *bytes != SEAL.len() as u64);
         numbers.iter().find(is_listed).map_or(Ok(()), |number| {
-            Err(DriverError::new(&log.bundle_name(*number), "the store lists it, but does not return it"))
+            Err(StorageError::failed(&log.bundle_name(*number), "the store lists it, but does not return it"))
         })
     }
 
-    pub(crate) async fn find_end(&self, log: LogId) -> Result<LogEnd, DriverError> {
+    pub(crate) async fn find_end(&self, log: LogId) -> Result<LogEnd, StorageError> {
         Ok(match self.list(log).await?.pop_last() {
             None => LogEnd { number: 0, is_sealed: false },
             Some((number, bytes)) if bytes == SEAL.len() as u64 => LogEnd { number, is_sealed: true },
@@ -155,7 +155,7 @@ impl LogReader {
 
     /// Makes sure that a log takes no more bundles (rule 4). Returns the number after its last one.
     pub(crate) async fn seal(&self, log: LogId) -> Result<u32, PutError> {
-        let unknown = |error: DriverError| PutError::Unknown(error.0);
+        let unknown = |error: StorageError| PutError::Unknown(error.to_string());
         let end = self.find_end(log).await.map_err(unknown)?;
         if end.is_sealed {
             return Ok(end.number);

@@ -131,7 +131,7 @@ impl RecentEntries {
     /// Puts the entries that the database lacks, and returns their number. Fails unless the journal is known to be whole afterwards, but
     /// even then they are there for the next load, or for a salvage.
     async fn put_back(&self, database: &dyn Driver, bucket: &dyn Driver) -> Result<usize, PutError> {
-        let refused = |error: klamm_store::DriverError| PutError::Refused(error.0);
+        let refused = |error: klamm_store::StorageError| PutError::Refused(error.to_string());
         let lost_more = || PutError::Refused("it has lost more than this broker holds".to_owned());
         let (oldest, _) = self.chain.front().ok_or_else(lost_more)?;
         let present =

@@ -11,8 +11,8 @@ use klamm_env::Clock;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{
     Admission, AppendError, Backend, Blobs, Bundled, Carrier, Claim, ConnectError, Driver, Entry, EntryKind,
-    Head, Header, Journal as _, Key, LARGE_PUT_BYTES, LISTING_AGE_MAX, Listing, Name, Nonce, Ownership,
-    ReadError, Staging as _, WriteGate, Written, acquire,
+    Head, Header, Item, Journal as _, Key, LARGE_PUT_BYTES, LISTING_AGE_MAX, Listing, Name, Nonce, Ownership,
+    Staging as _, StorageError, WriteGate, Written, acquire,
     entry::crc32c,
     memory::{MemoryBlobs, MemoryStore},
 };
@@ -74,7 +74,7 @@ impl Store {
     }
 
     /// Returns the payload sizes of a journal's records, as a new broker reads them.
-    async fn scan(self: &Arc<Self>, shard: u32) -> Result<Vec<u32>, ReadError> {
+    async fn scan(self: &Arc<Self>, shard: u32) -> Result<Vec<u32>, StorageError> {
         let journal = journal(&self.broker(99), ShardId(shard));
         let head = journal.tail().await?.head.map_or(Slot(0), |head| head.slot);
         let headers = journal.read(head, usize::MAX).await?.into_iter().map(|entry| entry.header);
@@ -216,7 +216,7 @@ async fn lost_bundle_is_reported_for_its_shards_only() {
     Owner::new(&broker, 1).await.write_all(&[1, 2, 3]).await;
     Owner::new(&broker, 2).await.write_all(&[1, 2, 3]).await;
     store.blobs.delete(&store.bundles().await[..1]).await.unwrap();
-    assert!(matches!(store.scan(1).await, Err(ReadError::Damaged { slot: Slot(2), .. })));
+    assert!(matches!(store.scan(1).await, Err(StorageError::Damaged(Item::Slot(Slot(2)), _))));
     assert_eq!(store.scan(2).await.unwrap(), [1, 2, 3]);
 }
 
@@ -245,7 +245,7 @@ async fn damaged_bundle_is_not_taken_for_the_end_of_a_journal() {
     Owner::new(&broker, 1).await.write_all(&[1, 2, 3]).await;
     Owner::new(&broker, 2).await.write_all(&[1, 2, 3]).await;
     store.blobs.put(&store.bundles().await[1], vec!["not a bundle".into()]).await.unwrap();
-    assert!(matches!(store.scan(1).await, Err(ReadError::Damaged { slot: Slot(3), .. })));
+    assert!(matches!(store.scan(1).await, Err(StorageError::Damaged(Item::Slot(Slot(3)), _))));
     assert_eq!(store.scan(2).await.unwrap(), [1, 2, 3]);
 }
 

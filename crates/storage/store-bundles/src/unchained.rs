@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use klamm_model::{ShardId, Slot};
 use klamm_store::{
-    Driver, DriverError, Key, Listing, Name, PutError, Small, SpacePressure, Value, WriteGate, Written,
+    Driver, Key, Listing, Name, PutError, Small, SpacePressure, StorageError, Value, WriteGate, Written,
     entry_range, small,
 };
 
@@ -27,7 +27,7 @@ pub(crate) struct UnchainedDriver {
 
 impl UnchainedDriver {
     /// Reads the directories of all bundles. It skips damaged ones, whose entries then count as missing.
-    pub(crate) async fn open(shared: Arc<Shared>, shard: ShardId) -> Result<Self, DriverError> {
+    pub(crate) async fn open(shared: Arc<Shared>, shard: ShardId) -> Result<Self, StorageError> {
         let blobs = shared.blobs.list(FOLDER).await.map_err(driver_error)?;
         let bundles = blobs.iter().filter(|blob| blob.bytes != SEAL.len() as u64);
         let last_bundles: BTreeMap<_, _> = bundles
@@ -42,7 +42,7 @@ impl UnchainedDriver {
                 match rows {
                     None => missing.push(number),
                     Some(Err(DecodeError::Damaged)) => {}
-                    Some(Err(newer)) => return Err(DriverError::new(&log.bundle_name(number), newer)),
+                    Some(Err(newer)) => return Err(StorageError::failed(&log.bundle_name(number), newer)),
                     Some(Ok(rows)) => {
                         let own = rows.into_iter().filter(|row| row.shard == shard);
                         bundled.extend(own.map(|row| (row.key, (log, number, row.range))));
@@ -59,7 +59,7 @@ impl UnchainedDriver {
 #[async_trait]
 impl Driver for UnchainedDriver {
     /// A direct value takes precedence, because Takeovers are direct.
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+    async fn get(&self, name: Name) -> Result<Option<Value>, StorageError> {
         if let Some(value) = self.direct.get(name).await? {
             return Ok(Some(split_link(value).1));
         }
@@ -68,7 +68,7 @@ impl Driver for UnchainedDriver {
         Ok(self.shared.reader.entry(log, number, range).await?.map(|entry| vec![entry]))
     }
 
-    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
+    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, StorageError> {
         Ok(small(self.get(name).await?, bytes_max))
     }
 
@@ -76,11 +76,11 @@ impl Driver for UnchainedDriver {
         1
     }
 
-    async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, DriverError> {
+    async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, StorageError> {
         Ok(self.get(Name::Entry(key)).await?.map(|entry| entry_range(entry, range)))
     }
 
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         let is_selected = |key: &Key| match listing {
             Listing::Heads => false,
             Listing::EntriesBelow(slot) => key.slot < slot,
@@ -93,7 +93,7 @@ impl Driver for UnchainedDriver {
         Ok(names)
     }
 
-    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
+    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, StorageError> {
         let is_bundled = matches!(name, Name::Entry(key) if self.bundled.contains_key(&key));
         Ok(confirm_direct(&*self.direct, name, prefix).await? || is_bundled)
     }
@@ -116,11 +116,11 @@ impl Driver for UnchainedDriver {
         None
     }
 
-    async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         self.list(listing).await
     }
 
-    async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
+    async fn delete(&self, names: &[Name]) -> Result<(), StorageError> {
         self.direct.delete(names).await
     }
 

@@ -222,7 +222,7 @@ impl BundleWriter {
                     Ok(Some(found)) if found == flatten(bundle.clone()) => return Ok(()),
                     Ok(Some(_)) => return Err(PutError::Exists),
                     Ok(None) => "the name is taken, but has no value".to_owned(),
-                    Err(error) => error.0,
+                    Err(error) => error.to_string(),
                 },
                 Err(PutError::Unknown(reason)) => reason,
                 result => return result,

@@ -6,7 +6,7 @@ use std::{io, ops::Range, path::Path};
 
 use klamm_env::Disk;
 use klamm_model::Slot;
-use klamm_store::{SegmentError, SegmentId};
+use klamm_store::{SegmentId, StorageError};
 
 use crate::{FileStore, OpenError, format::deleted};
 
@@ -72,11 +72,11 @@ async fn write(disk: &dyn Disk, folder: &Path, ranges: &[Range<Slot>]) -> io::Re
 
 impl FileStore {
     /// Brings the record up to date, and includes the segment that the caller will delete. The caller holds `seal_lock`.
-    pub(crate) async fn record_deletions(&self, next: Option<SegmentId>) -> Result<(), SegmentError> {
+    pub(crate) async fn record_deletions(&self, next: Option<SegmentId>) -> Result<(), StorageError> {
         let ranges = uncovered(self.shared.catalog.lock().slot_ranges_except(next));
         let is_current = self.recorded_deletions.lock().take().as_ref() == Some(&ranges);
         let failed = |error| {
-            SegmentError::Io(format!(
+            StorageError::no_response(format!(
                 "cannot write {}: {error}",
                 self.shared.folder.join(DELETIONS_FILE).display()
             ))

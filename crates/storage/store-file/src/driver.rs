@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_model::Slot;
 use klamm_store::{
-    Driver, DriverError, Header, Key, Listing, Name, PutError, Small, SpacePressure, Value, WriteGate,
+    Driver, Header, Key, Listing, Name, PutError, Small, SpacePressure, StorageError, Value, WriteGate,
     Written,
     entry::{EntryError, HEADER_BYTES, PAYLOAD_BYTES_MAX},
     entry_range, flatten, small, value_bytes,
@@ -24,7 +24,7 @@ use crate::{
 
 #[async_trait]
 impl Driver for FileStore {
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+    async fn get(&self, name: Name) -> Result<Option<Value>, StorageError> {
         let key = match name {
             Name::Entry(key) => key,
             Name::Head(slot) => {
@@ -41,18 +41,23 @@ impl Driver for FileStore {
         let mut location = locate();
         if location.is_some_and(|(_, found, end)| found.position + u64::from(found.bytes) > end) {
             // The entry is staged but not written yet, so wait for the flush.
-            self.shared.wait_until_durable().await.map_err(|error| DriverError(error.to_string()))?;
+            self.shared
+                .wait_until_durable()
+                .await
+                .map_err(|error| StorageError::Unavailable(error.to_string()))?;
             location = locate();
         }
         let Some((first, found, end)) = location else { return Ok(None) };
         match self.read_entry(first, found.position, u64::from(found.bytes), end).await {
             Ok(bytes) => Ok(Some(vec![bytes])),
             Err(ReadError::Gone) => Ok(None),
-            Err(ReadError::Exhausted(message) | ReadError::Io(message)) => Err(DriverError(message)),
+            Err(ReadError::Exhausted(message) | ReadError::Io(message)) => {
+                Err(StorageError::Unavailable(message))
+            }
         }
     }
 
-    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
+    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, StorageError> {
         Ok(small(self.get(name).await?, bytes_max))
     }
 
@@ -60,11 +65,11 @@ impl Driver for FileStore {
         1
     }
 
-    async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, DriverError> {
+    async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, StorageError> {
         Ok(self.get(Name::Entry(key)).await?.map(|entry| entry_range(entry, range)))
     }
 
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         if listing == Listing::Heads {
             return Ok(self.shared.heads.lock().keys().map(|slot| Name::Head(*slot)).collect());
         }
@@ -81,7 +86,7 @@ impl Driver for FileStore {
     }
 
     /// A local disk does not fail over, and opening the shard makes all recovered data durable.
-    async fn confirm(&self, _: Name, _: &[u8]) -> Result<bool, DriverError> {
+    async fn confirm(&self, _: Name, _: &[u8]) -> Result<bool, StorageError> {
         Ok(true)
     }
 
@@ -106,11 +111,11 @@ impl Driver for FileStore {
         self.shared.options.space.as_ref()?.pressure()
     }
 
-    async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         self.list(listing).await
     }
 
-    async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
+    async fn delete(&self, names: &[Name]) -> Result<(), StorageError> {
         let head = self.shared.head_slot();
         let mut keys = Vec::new();
         for name in names {

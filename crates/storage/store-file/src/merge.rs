@@ -14,7 +14,9 @@ use std::{
 };
 
 use klamm_model::PartitionId;
-use klamm_store::{Extent, Merge, SegmentError, SegmentId, SegmentInfo, Segments, index::encode_directory};
+use klamm_store::{
+    Extent, Item, Merge, SegmentId, SegmentInfo, Segments, StorageError, index::encode_directory,
+};
 use tokio::sync::OwnedMutexGuard;
 
 use self::writer::MergeWriter;
@@ -43,9 +45,9 @@ pub(crate) enum MergePurpose {
 }
 
 /// Fails if the disk is short of space. Reordering frees none, and delays the deletions and merges that do.
-pub(crate) fn require_ample_space(shared: &Shared) -> Result<(), SegmentError> {
+pub(crate) fn require_ample_space(shared: &Shared) -> Result<(), StorageError> {
     match shared.options.space.as_ref().and_then(|space| space.pressure()) {
-        Some(_) => Err(SegmentError::Full("the disk is too full to reorder segments".to_owned())),
+        Some(_) => Err(StorageError::Full("the disk is too full to reorder segments".to_owned())),
         None => Ok(()),
     }
 }
@@ -76,10 +78,10 @@ impl FileStore {
         &self,
         merge: &Merge,
         purpose: MergePurpose,
-    ) -> Result<Option<SegmentInfo>, SegmentError> {
+    ) -> Result<Option<SegmentInfo>, StorageError> {
         let guard = Arc::new(Arc::clone(&self.merge_lock).lock_owned().await);
         if let Some(reason) = self.shared.writer.lock().stop_reason.clone() {
-            return Err(SegmentError::Io(reason));
+            return Err(StorageError::no_response(reason));
         }
         self.delete_unused_parts().await?;
         let merged = self.write_merged(merge, purpose, &guard).await;
@@ -95,7 +97,7 @@ impl FileStore {
         merge: &Merge,
         purpose: MergePurpose,
         guard: &MergeGuard,
-    ) -> Result<Option<SegmentInfo>, SegmentError> {
+    ) -> Result<Option<SegmentInfo>, StorageError> {
         let (id, inputs) = (merge.output()?, self.read_input_infos(merge).await?);
         let mut output = self.reuse_unchanged_parts(merge, &inputs).await?;
         let groups = self.group_partitions(merge, &inputs, &output);
@@ -147,12 +149,13 @@ impl FileStore {
         Ok(Some(SegmentInfo { id, slots, bytes, extents }))
     }
 
-    async fn read_input_infos(&self, merge: &Merge) -> Result<Vec<SegmentInfo>, SegmentError> {
+    async fn read_input_infos(&self, merge: &Merge) -> Result<Vec<SegmentInfo>, StorageError> {
         let mut inputs = Vec::with_capacity(merge.inputs.len());
         for id in &merge.inputs {
             let trailer = self.shared.catalog.lock().segment(*id).cloned();
-            let info = self.read_segment_info(*id, trailer.ok_or(SegmentError::Gone(*id))?).await?;
-            inputs.push(info.ok_or(SegmentError::Gone(*id))?);
+            let info =
+                self.read_segment_info(*id, trailer.ok_or(StorageError::Absent(Item::Segment(*id)))?).await?;
+            inputs.push(info.ok_or(StorageError::Absent(Item::Segment(*id)))?);
         }
         merge.check_inputs(&inputs, self.shared.head_slot())?;
         Ok(inputs)
@@ -164,7 +167,7 @@ impl FileStore {
         &self,
         merge: &Merge,
         inputs: &[SegmentInfo],
-    ) -> Result<MergeOutput, SegmentError> {
+    ) -> Result<MergeOutput, StorageError> {
         let mut output = MergeOutput::default();
         let [input] = inputs else { return Ok(output) };
         let table = self.shared.catalog.lock().parts_of(input.id).cloned().unwrap_or_default();
@@ -189,7 +192,7 @@ impl FileStore {
         merge: &Merge,
         id: SegmentId,
         extent: &Extent,
-    ) -> Result<bool, SegmentError> {
+    ) -> Result<bool, StorageError> {
         let partition = extent.partition;
         if merge.copies_unchanged(extent) {
             return Ok(true);
@@ -231,7 +234,7 @@ impl FileStore {
         merge: &Merge,
         inputs: &[SegmentInfo],
         purpose: MergePurpose,
-    ) -> Result<MergeWriter, SegmentError> {
+    ) -> Result<MergeWriter, StorageError> {
         let mut writer = MergeWriter::create(&self.shared, merge.output()?, purpose).await?;
         let copied = match merge.copy(self, inputs, &mut writer).await {
             Ok(()) => writer.write_partition_index_block().await,
@@ -245,7 +248,7 @@ impl FileStore {
     }
 
     /// Deletes a merged segment, and then its parts that no other segment has.
-    pub(crate) async fn delete_merged(&self, id: SegmentId) -> Result<(), SegmentError> {
+    pub(crate) async fn delete_merged(&self, id: SegmentId) -> Result<(), StorageError> {
         let removed = self.shared.catalog.lock().remove_merged(id);
         if let Some((trailer, table)) = removed {
             if let Err(error) = self.delete_file(FileId::Segment(id)).await {
@@ -262,7 +265,7 @@ impl FileStore {
     }
 
     /// Deletes those of `unused_parts` that no segment has. The caller holds `merge_lock`.
-    async fn delete_unused_parts(&self) -> Result<(), SegmentError> {
+    async fn delete_unused_parts(&self) -> Result<(), StorageError> {
         let candidates = self.unused_parts.lock().clone();
         for part in candidates {
             if !self.shared.catalog.lock().contains(FileId::Part(part)) {
@@ -274,11 +277,13 @@ impl FileStore {
     }
 
     /// Deletes a file that has left the catalog.
-    pub(crate) async fn delete_file(&self, file: FileId) -> Result<(), SegmentError> {
+    pub(crate) async fn delete_file(&self, file: FileId) -> Result<(), StorageError> {
         self.reader.evict_handle(file);
         let path = self.shared.file_path(file);
         let removed = self.shared.disk.remove(&path).await;
-        removed.map_err(|error| SegmentError::Io(format!("cannot remove {}: {error}", path.display())))?;
+        removed.map_err(|error| {
+            StorageError::no_response(format!("cannot remove {}: {error}", path.display()))
+        })?;
         self.shared.options.measure_soon();
         self.shared.allocation_retry.notify_one();
         Ok(())

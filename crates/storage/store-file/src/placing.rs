@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use klamm_model::Slot;
-use klamm_store::{PutError, SegmentError};
+use klamm_store::{PutError, StorageError};
 use tokio::sync::oneshot;
 
 use crate::{
@@ -64,16 +64,16 @@ impl Shared {
     }
 
     /// Rolls to a new file that starts at slot `at`, or queues the roll until the next file has been created.
-    pub(crate) fn submit_roll(&self, at: Slot, done: oneshot::Sender<Result<(), SegmentError>>) {
+    pub(crate) fn submit_roll(&self, at: Slot, done: oneshot::Sender<Result<(), StorageError>>) {
         let mut writer = self.writer.lock();
         if let Some(reason) = &writer.stop_reason {
-            let _ = done.send(Err(SegmentError::Io(reason.clone())));
+            let _ = done.send(Err(StorageError::no_response(reason.clone())));
             return;
         }
         let full = self.allocation_paused.load(Ordering::Relaxed);
         if full && writer.queue.is_empty() && writer.spare.is_none() && at > writer.first {
             // The preallocation task already knows that the disk is full, and retries by itself.
-            let _ = done.send(Err(SegmentError::Full(NO_NEXT_FILE_MESSAGE.to_owned())));
+            let _ = done.send(Err(StorageError::Full(NO_NEXT_FILE_MESSAGE.to_owned())));
             self.allocation_retry.notify_one();
             return;
         }
@@ -111,7 +111,8 @@ impl Shared {
                 }
                 Some(QueuedOperation::Roll { at, done }) if at <= writer.first => {
                     let message = || format!("slot {at} is below the active file's first, {}", writer.first);
-                    let result = if at == writer.first { Ok(()) } else { Err(SegmentError::Io(message())) };
+                    let result =
+                        if at == writer.first { Ok(()) } else { Err(StorageError::no_response(message())) };
                     let _ = done.send(result);
                 }
                 Some(QueuedOperation::Roll { at, done })
@@ -119,7 +120,7 @@ impl Shared {
                 {
                     let message =
                         "an entry before the next file was refused, and is not there yet".to_owned();
-                    let _ = done.send(Err(SegmentError::Io(message)));
+                    let _ = done.send(Err(StorageError::no_response(message)));
                 }
                 Some(roll @ QueuedOperation::Roll { .. }) if writer.torn || writer.resizing => {
                     writer.queue.push_front(roll);
@@ -145,7 +146,7 @@ impl Shared {
         let mut writer = self.writer.lock();
         match writer.queue.pop_front() {
             Some(QueuedOperation::Roll { done, .. }) => {
-                drop(done.send(Err(SegmentError::Full(reason.to_owned()))))
+                drop(done.send(Err(StorageError::Full(reason.to_owned()))))
             }
             Some(QueuedOperation::Put(put)) => {
                 writer.record_rejected_slots(std::iter::once(put.key.slot));

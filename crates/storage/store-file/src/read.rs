@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use klamm_env::{File, OpenMode};
 use klamm_model::Slot;
-use klamm_store::{BatchAt, Extent, Place, SegmentError, SegmentId, Value, entry::HEADER_BYTES, index};
+use klamm_store::{BatchAt, Extent, Item, Place, SegmentId, StorageError, Value, entry::HEADER_BYTES, index};
 use parking_lot::Mutex;
 use quick_cache::{
     OptionsBuilder, Weighter,
@@ -202,10 +202,10 @@ impl FileStore {
         &self,
         id: SegmentId,
         extent: &Extent,
-    ) -> Result<Vec<BatchAt>, SegmentError> {
+    ) -> Result<Vec<BatchAt>, StorageError> {
         let (batches_end, (file, start)) = {
             let catalog = self.shared.catalog.lock();
-            let trailer = catalog.segment(id).ok_or(SegmentError::Gone(id))?;
+            let trailer = catalog.segment(id).ok_or(StorageError::Absent(Item::Segment(id)))?;
             (
                 if trailer.has_parts { extent.index_at } else { trailer.directory_at },
                 catalog.locate(id, extent.index_at),
@@ -217,20 +217,20 @@ impl FileStore {
         let (at, bytes) = (extent.index_at - start, index::block_bytes(extent) as usize);
         let handle = self.handle(file).await.map_err(|error| segment_error(id, error))?;
         let block = handle.read_at(at, bytes).await.map_err(|error| {
-            SegmentError::Io(format!(
+            StorageError::no_response(format!(
                 "cannot read {} at byte {at}: {error}",
                 self.shared.file_path(file).display()
             ))
         })?;
         index::check_block(extent, &block, batches_end - start).map_err(|error| {
-            SegmentError::of_index(id, &format!("its index block at byte {}", extent.index_at), &error)
+            StorageError::of_index(id, &format!("its index block at byte {}", extent.index_at), &error)
         })?;
         self.reader.cache_index_block(id, extent, block.clone());
         Ok(decode_block_at(id, &block, start))
     }
 
     /// Reads batches, and returns their bytes in the given order.
-    pub(crate) async fn read_batches(&self, batches: &[BatchAt]) -> Result<Vec<Value>, SegmentError> {
+    pub(crate) async fn read_batches(&self, batches: &[BatchAt]) -> Result<Vec<Value>, StorageError> {
         let reads: Vec<_> = coalesce(self.locate_batches(batches)?)
             .into_iter()
             .map(|read| self.read_coalesced(read))
@@ -245,7 +245,7 @@ impl FileStore {
     }
 
     /// Resolves batches to files and positions. Fails on the first batch whose journal entry no longer exists or is too short.
-    fn locate_batches(&self, batches: &[BatchAt]) -> Result<Vec<BatchLocation>, SegmentError> {
+    fn locate_batches(&self, batches: &[BatchAt]) -> Result<Vec<BatchLocation>, StorageError> {
         let catalog = self.shared.catalog.lock();
         let mut locations = Vec::with_capacity(batches.len());
         for (request_index, batch) in batches.iter().enumerate() {
@@ -254,12 +254,13 @@ impl FileStore {
                 Place::Segment { id, position } => (id, position),
                 Place::Journal { key, at } => {
                     let found = catalog.find(key);
-                    let (first, found) = found.ok_or(SegmentError::Gone(SegmentId::sealed(key.slot)))?;
+                    let (first, found) =
+                        found.ok_or(StorageError::Absent(Item::Segment(SegmentId::sealed(key.slot))))?;
                     let id = SegmentId::sealed(first);
                     let at = HEADER_BYTES as u64 + u64::from(at);
                     if at + bytes > u64::from(found.bytes) {
                         let message = format!("the entry of slot {} ends before the batch in it", key.slot);
-                        return Err(SegmentError::Damaged { id, what: message });
+                        return Err(StorageError::Damaged(Item::Segment(id), message));
                     }
                     (id, found.position + at)
                 }
@@ -271,17 +272,17 @@ impl FileStore {
     }
 
     /// Performs one read call, and returns each batch's bytes with its index in the caller's list.
-    async fn read_coalesced(&self, read: CoalescedRead) -> Result<Vec<(usize, Bytes)>, SegmentError> {
+    async fn read_coalesced(&self, read: CoalescedRead) -> Result<Vec<(usize, Bytes)>, StorageError> {
         let CoalescedRead { id, file, ranges, locations, .. } = read;
         let handle = self.handle(file).await.map_err(|error| segment_error(id, error))?;
         let pieces = handle.read_ranges(&ranges).await.map_err(|error| {
             let (path, from) = (self.shared.file_path(file), ranges[0].start);
-            SegmentError::Io(format!("cannot read {} at byte {from}: {error}", path.display()))
+            StorageError::no_response(format!("cannot read {} at byte {from}: {error}", path.display()))
         })?;
         for (range, piece) in ranges.iter().zip(&pieces) {
             if piece.len() as u64 != range.end - range.start {
                 let message = format!("the file ends before byte {}", range.end);
-                return Err(SegmentError::Damaged { id, what: message });
+                return Err(StorageError::Damaged(Item::Segment(id), message));
             }
         }
         let slice = |(range, location): (usize, BatchLocation)| {
@@ -303,9 +304,9 @@ pub(crate) fn decode_block_at(id: SegmentId, block: &Bytes, start: u64) -> Vec<B
     batches
 }
 
-pub(crate) fn segment_error(id: SegmentId, error: ReadError) -> SegmentError {
+pub(crate) fn segment_error(id: SegmentId, error: ReadError) -> StorageError {
     match error {
-        ReadError::Gone => SegmentError::Gone(id),
-        ReadError::Exhausted(message) | ReadError::Io(message) => SegmentError::Io(message),
+        ReadError::Gone => StorageError::Absent(Item::Segment(id)),
+        ReadError::Exhausted(message) | ReadError::Io(message) => StorageError::no_response(message),
     }
 }

@@ -5,7 +5,7 @@
 use std::ops::Range;
 
 use klamm_model::Slot;
-use klamm_store::{Merge, SegmentError, SegmentId, SegmentInfo};
+use klamm_store::{Item, Merge, SegmentId, SegmentInfo, StorageError};
 
 use crate::{
     FileStore,
@@ -19,7 +19,7 @@ impl FileStore {
     pub(crate) async fn find_unsorted(
         &self,
         slots: Range<Slot>,
-    ) -> Result<Option<SegmentInfo>, SegmentError> {
+    ) -> Result<Option<SegmentInfo>, StorageError> {
         let trailer = self.shared.catalog.lock().next_sealed(slots.start).cloned();
         let Some(trailer) = trailer else { return Ok(None) };
         if trailer.slots.end > slots.end.min(self.shared.head_slot())
@@ -31,7 +31,7 @@ impl FileStore {
         self.read_segment_info(SegmentId::sealed(trailer.slots.start), trailer).await
     }
 
-    pub(crate) async fn reorder_segment(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
+    pub(crate) async fn reorder_segment(&self, merge: &Merge) -> Result<Option<SegmentInfo>, StorageError> {
         for id in &merge.inputs {
             self.load_into_page_cache(*id).await?;
         }
@@ -39,9 +39,9 @@ impl FileStore {
     }
 
     /// Reads a segment front to back. The merge reads it by partition, which would otherwise take a disk read for each batch.
-    async fn load_into_page_cache(&self, id: SegmentId) -> Result<(), SegmentError> {
+    async fn load_into_page_cache(&self, id: SegmentId) -> Result<(), StorageError> {
         let end = self.shared.catalog.lock().segment(id).map(|trailer| trailer.directory_at);
-        let end = end.ok_or(SegmentError::Gone(id))?;
+        let end = end.ok_or(StorageError::Absent(Item::Segment(id)))?;
         let file = self.handle(FileId::Segment(id)).await.map_err(|error| segment_error(id, error))?;
         for position in (0..end).step_by(REORDER_STEP_BYTES as usize) {
             require_ample_space(&self.shared)?;

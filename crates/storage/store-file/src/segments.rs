@@ -9,8 +9,8 @@ use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::Bo
 use klamm_env::File;
 use klamm_model::{PartitionId, Slot};
 use klamm_store::{
-    BatchAt, CompressedSegment, Driver, Extent, Merge, MergeKind, Place, SegmentError, SegmentId,
-    SegmentInfo, Segments, SpacePressure, Value,
+    BatchAt, CompressedSegment, Driver, Extent, Item, Merge, MergeKind, Place, SegmentId, SegmentInfo,
+    Segments, SpacePressure, StorageError, Value,
     entry::HEADER_BYTES,
     index::{decode_directory, encode_blocks, encode_directory},
 };
@@ -33,11 +33,11 @@ const CONCURRENT_DIRECTORY_READS_MAX: usize = 16;
 
 #[async_trait]
 impl Segments for FileStore {
-    async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentError> {
+    async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, StorageError> {
         self.read_index(id, extent).await
     }
 
-    async fn read(&self, batches: &[BatchAt]) -> Result<Vec<Value>, SegmentError> {
+    async fn read(&self, batches: &[BatchAt]) -> Result<Vec<Value>, StorageError> {
         self.read_batches(batches).await
     }
 
@@ -53,10 +53,10 @@ impl Segments for FileStore {
         self.shared.active_bytes.load(Ordering::Relaxed)
     }
 
-    async fn roll(&self, at: Slot) -> Result<(), SegmentError> {
+    async fn roll(&self, at: Slot) -> Result<(), StorageError> {
         let (done, receiver) = oneshot::channel();
         self.shared.submit_roll(at, done);
-        receiver.await.unwrap_or_else(|_| Err(SegmentError::Io("the store is closed".to_owned())))
+        receiver.await.unwrap_or_else(|_| Err(StorageError::no_response("the store is closed")))
     }
 
     fn unsealed(&self) -> Vec<Range<Slot>> {
@@ -67,10 +67,10 @@ impl Segments for FileStore {
         &self,
         slots: Range<Slot>,
         mut batches: Vec<(PartitionId, BatchAt)>,
-    ) -> Result<SegmentInfo, SegmentError> {
+    ) -> Result<SegmentInfo, StorageError> {
         let _guard = self.seal_lock.lock().await;
         let id = SegmentId::sealed(slots.start);
-        self.shared.wait_until_durable().await.map_err(|error| SegmentError::Io(error.to_string()))?;
+        self.shared.wait_until_durable().await.map_err(StorageError::no_response)?;
         self.record_deletions(None).await?;
         let (file, entries_end) = self.resolve_positions(id, &slots, &mut batches).await?;
         let (mut index, extents) = encode_blocks(entries_end, &batches);
@@ -92,12 +92,12 @@ impl Segments for FileStore {
             if !is_disk_full(&error) {
                 self.shared.stop_with_fatal_error(message.clone());
             }
-            return Err(SegmentError::Io(message));
+            return Err(StorageError::no_response(message));
         }
         let bytes = trailer.file_bytes();
         {
             let mut catalog = self.shared.catalog.lock();
-            let sealed = catalog.get_mut(slots.start).ok_or(SegmentError::Gone(id))?;
+            let sealed = catalog.get_mut(slots.start).ok_or(StorageError::Absent(Item::Segment(id)))?;
             sealed.sealed = Some(trailer);
             sealed.handle = None;
         }
@@ -106,7 +106,7 @@ impl Segments for FileStore {
         Ok(SegmentInfo { id, slots, bytes, extents })
     }
 
-    async fn list_except(&self, skipped: &[SegmentId]) -> Result<Vec<CompressedSegment>, SegmentError> {
+    async fn list_except(&self, skipped: &[SegmentId]) -> Result<Vec<CompressedSegment>, StorageError> {
         // Wait for a merge that is committing: it holds this lock until its segment is in the catalog, even if its caller was canceled.
         let _guard = self.merge_lock.lock().await;
         let mut segments = self.shared.catalog.lock().segments();
@@ -118,11 +118,11 @@ impl Segments for FileStore {
         Ok(infos.into_iter().flatten().collect())
     }
 
-    async fn next_unsorted(&self, slots: Range<Slot>) -> Result<Option<SegmentInfo>, SegmentError> {
+    async fn next_unsorted(&self, slots: Range<Slot>) -> Result<Option<SegmentInfo>, StorageError> {
         self.find_unsorted(slots).await
     }
 
-    async fn merge(&self, merge: &Merge, kind: MergeKind) -> Result<Option<SegmentInfo>, SegmentError> {
+    async fn merge(&self, merge: &Merge, kind: MergeKind) -> Result<Option<SegmentInfo>, StorageError> {
         match kind {
             MergeKind::Copy | MergeKind::Combine => self.merge_segments(merge, MergePurpose::Clean).await,
             MergeKind::Reorder => self.reorder_segment(merge).await,
@@ -133,9 +133,9 @@ impl Segments for FileStore {
         self.shared.catalog.lock().replaced()
     }
 
-    async fn delete(&self, id: SegmentId) -> Result<(), SegmentError> {
+    async fn delete(&self, id: SegmentId) -> Result<(), StorageError> {
         let _guard = self.seal_lock.lock().await;
-        self.shared.wait_until_durable().await.map_err(|error| SegmentError::Io(error.to_string()))?;
+        self.shared.wait_until_durable().await.map_err(StorageError::no_response)?;
         self.record_deletions(Some(id)).await?;
         if id.generation > 0 {
             return self.delete_merged(id).await;
@@ -149,7 +149,7 @@ impl Segments for FileStore {
                 Some(_) => {
                     let message =
                         format!("segment {first} holds slots that the journal, from {head} on, needs");
-                    return Err(SegmentError::Io(message));
+                    return Err(StorageError::no_response(message));
                 }
             }
         };
@@ -187,7 +187,7 @@ impl FileStore {
         id: SegmentId,
         slots: &Range<Slot>,
         batches: &mut [(PartitionId, BatchAt)],
-    ) -> Result<(Arc<dyn File>, u64), SegmentError> {
+    ) -> Result<(Arc<dyn File>, u64), StorageError> {
         // There may be hundreds of thousands of batches, so yield between chunks to let puts proceed.
         for chunk in batches.chunks_mut(BATCHES_PER_YIELD) {
             self.resolve_chunk_positions(id, slots, chunk)?;
@@ -204,15 +204,18 @@ impl FileStore {
         id: SegmentId,
         slots: &Range<Slot>,
         batches: &mut [(PartitionId, BatchAt)],
-    ) -> Result<(), SegmentError> {
+    ) -> Result<(), StorageError> {
         let catalog = self.shared.catalog.lock();
         let file = unsealed_file(&catalog, slots)?;
         for (partition, batch) in batches {
             let Place::Journal { key, at } = batch.place else {
-                return Err(SegmentError::Io(format!("a batch of {partition} is in a segment already")));
+                return Err(StorageError::no_response(format!(
+                    "a batch of {partition} is in a segment already"
+                )));
             };
-            let not_in_file =
-                || SegmentError::Io(format!("the entry of slot {} is not in the file {id}", key.slot));
+            let not_in_file = || {
+                StorageError::no_response(format!("the entry of slot {} is not in the file {id}", key.slot))
+            };
             let location = file.keys.get(key).ok_or_else(not_in_file)?;
             let end = HEADER_BYTES as u64 + u64::from(at) + u64::from(batch.bytes);
             assert!(end <= u64::from(location.bytes), "a batch lies within its entry");
@@ -226,7 +229,7 @@ impl FileStore {
         &self,
         id: SegmentId,
         trailer: Trailer,
-    ) -> Result<Option<CompressedSegment>, SegmentError> {
+    ) -> Result<Option<CompressedSegment>, StorageError> {
         let info = self.read_segment_info(id, trailer).await?;
         Ok(info.as_ref().map(CompressedSegment::new))
     }
@@ -237,8 +240,8 @@ impl FileStore {
         &self,
         id: SegmentId,
         trailer: Trailer,
-    ) -> Result<Option<SegmentInfo>, SegmentError> {
-        let damaged = |what| SegmentError::Damaged { id, what };
+    ) -> Result<Option<SegmentInfo>, StorageError> {
+        let damaged = |what| StorageError::Damaged(Item::Segment(id), what);
         let parts_bytes = match self.shared.catalog.lock().parts_of(id).map(PartTable::bytes) {
             None if trailer.has_parts => return Ok(None),
             bytes => bytes.unwrap_or(0),
@@ -246,7 +249,7 @@ impl FileStore {
         let file = match self.handle(FileId::Segment(id)).await {
             Ok(file) => file,
             Err(ReadError::Gone) => return Ok(None),
-            Err(ReadError::Exhausted(what)) => return Err(SegmentError::Io(what)),
+            Err(ReadError::Exhausted(what)) => return Err(StorageError::no_response(what)),
             Err(ReadError::Io(what)) => return Err(damaged(what)),
         };
         let read = file.read_at(trailer.directory_at, trailer.directory_bytes as usize).await;
@@ -254,18 +257,20 @@ impl FileStore {
         let bytes = read.map_err(|error| damaged(format!("cannot read {}: {error}", path.display())))?;
         let extents =
             decode_directory(&bytes, if trailer.has_parts { parts_bytes } else { trailer.directory_at })
-                .map_err(|error| SegmentError::of_index(id, "its directory", &error))?;
+                .map_err(|error| StorageError::of_index(id, "its directory", &error))?;
         let bytes = parts_bytes + trailer.file_bytes();
         Ok(Some(SegmentInfo { id, slots: trailer.slots, bytes, extents }))
     }
 }
 
 /// Returns the complete but unsealed file with exactly these slots.
-fn unsealed_file<'a>(catalog: &'a Catalog, slots: &Range<Slot>) -> Result<&'a JournalFile, SegmentError> {
+fn unsealed_file<'a>(catalog: &'a Catalog, slots: &Range<Slot>) -> Result<&'a JournalFile, StorageError> {
     catalog
         .get(slots.start)
         .filter(|file| file.slots_end == Some(slots.end) && file.sealed.is_none())
-        .ok_or_else(|| SegmentError::Io(format!("{slots:?} are not the slots of a complete, unsealed file")))
+        .ok_or_else(|| {
+            StorageError::no_response(format!("{slots:?} are not the slots of a complete, unsealed file"))
+        })
 }
 
 /// Writes the index, truncates the remaining preallocated space, which also syncs the file, and then writes and syncs the trailer.

@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use klamm_env::File;
 use klamm_model::Slot;
-use klamm_store::{Key, PutError, SegmentError, Value, Written};
+use klamm_store::{Key, PutError, StorageError, Value, Written};
 use tokio::sync::oneshot;
 
 use crate::{
@@ -79,7 +79,7 @@ pub(crate) enum QueuedOperation {
     Put(Put),
     Roll {
         at: Slot,
-        done: oneshot::Sender<Result<(), SegmentError>>,
+        done: oneshot::Sender<Result<(), StorageError>>,
     },
     /// A request for space for `bytes` of entries. `done` is signaled when the allocation has succeeded or failed.
     Reservation {
@@ -246,7 +246,7 @@ impl QueuedOperation {
     pub(crate) fn refuse(self, reason: &str) {
         match self {
             Self::Put(put) => drop(put.done.send(Err(PutError::Refused(reason.to_owned())))),
-            Self::Roll { done, .. } => drop(done.send(Err(SegmentError::Io(reason.to_owned())))),
+            Self::Roll { done, .. } => drop(done.send(Err(StorageError::no_response(reason.to_owned())))),
             Self::Reservation { done, .. } => drop(done.send(())),
         }
     }

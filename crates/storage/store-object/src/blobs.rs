@@ -5,7 +5,7 @@ use std::{ops::Range, sync::Arc, time::Duration};
 use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_env::Clock;
-use klamm_store::{BlobError, BlobInfo, Blobs, PutError, Small, Value, flatten};
+use klamm_store::{BlobInfo, Blobs, PutError, Small, StorageError, Value, flatten};
 use object_store::{ObjectStore, path::Path};
 
 use crate::{client::Client, driver::put_if_absent, failure::Failure};
@@ -41,7 +41,7 @@ impl ObjectBlobs {
     ///
     /// # Errors
     /// If the store fails.
-    pub async fn get_at_most(&self, name: &str, bytes_max: u64) -> Result<Small, BlobError> {
+    pub async fn get_at_most(&self, name: &str, bytes_max: u64) -> Result<Small, StorageError> {
         self.client.get(&self.path(name), None, bytes_max).await.map_err(error(name))
     }
 
@@ -49,7 +49,7 @@ impl ObjectBlobs {
         name.split('/').fold(self.prefix.clone(), |path, component| path.join(component))
     }
 
-    async fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>, BlobError> {
+    async fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>, StorageError> {
         match self.client.get(&self.path(name), range, u64::MAX).await.map_err(error(name))? {
             Small::Value(value) => Ok(value.map(flatten)),
             Small::Larger => unreachable!("no object is so large"),
@@ -57,13 +57,13 @@ impl ObjectBlobs {
     }
 }
 
-fn error(name: &str) -> impl Fn(Failure) -> BlobError {
-    move |failure| BlobError::new(name, failure)
+fn error(name: &str) -> impl Fn(Failure) -> StorageError {
+    move |failure| StorageError::failed(name, failure)
 }
 
 #[async_trait]
 impl Blobs for ObjectBlobs {
-    async fn put(&self, name: &str, value: Value) -> Result<(), BlobError> {
+    async fn put(&self, name: &str, value: Value) -> Result<(), StorageError> {
         self.client.put(&self.path(name), value).await.map_err(error(name))
     }
 
@@ -75,15 +75,15 @@ impl Blobs for ObjectBlobs {
         put_if_absent(&self.client, &self.path(name), value).await
     }
 
-    async fn get(&self, name: &str) -> Result<Option<Bytes>, BlobError> {
+    async fn get(&self, name: &str) -> Result<Option<Bytes>, StorageError> {
         self.read(name, None).await
     }
 
-    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError> {
+    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, StorageError> {
         self.read(name, Some(range)).await
     }
 
-    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, BlobError> {
+    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, StorageError> {
         let prefix = format!("{}/", self.prefix);
         let info = |location: &Path, bytes| {
             Some(BlobInfo { name: location.as_ref().strip_prefix(&prefix)?.to_owned(), bytes })
@@ -95,7 +95,7 @@ impl Blobs for ObjectBlobs {
         Ok(found)
     }
 
-    async fn delete(&self, names: &[String]) -> Result<(), BlobError> {
+    async fn delete(&self, names: &[String]) -> Result<(), StorageError> {
         let paths: Vec<_> = names.iter().map(|name| self.path(name)).collect();
         let first_name = || names.first().map_or("delete", String::as_str);
         self.client.delete(&paths).await.map_err(error(first_name()))

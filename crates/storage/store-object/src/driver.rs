@@ -9,7 +9,7 @@ use klamm_env::Backoff;
 use klamm_env::Clock;
 use klamm_model::Slot;
 use klamm_store::{
-    Driver, DriverError, Key, Listing, Name, PutError, Small, SpacePressure, Value, Written, flatten,
+    Driver, Key, Listing, Name, PutError, Small, SpacePressure, StorageError, Value, Written, flatten,
 };
 use object_store::{ObjectStore, path::Path};
 use tokio::time::sleep;
@@ -75,14 +75,14 @@ impl Driver for ObjectDriver {
         put_if_absent(&self.client, &names::path(&self.prefix, name), value).await
     }
 
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+    async fn get(&self, name: Name) -> Result<Option<Value>, StorageError> {
         match self.client.get(&names::path(&self.prefix, name), None, u64::MAX).await? {
             Small::Value(value) => Ok(value),
             Small::Larger => unreachable!("no object is so large"),
         }
     }
 
-    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
+    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, StorageError> {
         Ok(self.client.get(&names::path(&self.prefix, name), None, bytes_max as u64).await?)
     }
 
@@ -90,7 +90,7 @@ impl Driver for ObjectDriver {
         self.can_retain
     }
 
-    async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, DriverError> {
+    async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, StorageError> {
         match self.client.get(&names::path(&self.prefix, Name::Entry(key)), Some(range), u64::MAX).await? {
             Small::Value(value) => Ok(value.map(flatten)),
             Small::Larger => unreachable!("no object is so large"),
@@ -98,7 +98,7 @@ impl Driver for ObjectDriver {
     }
 
     /// Lists names, then filters and sorts them: the store may return more than was requested, and in any order.
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         let (folder, after) = match listing {
             Listing::Heads => (names::heads_folder(&self.prefix), None),
             // Names sort by key-epoch first, so this lists the whole folder.
@@ -120,7 +120,7 @@ impl Driver for ObjectDriver {
         Ok(found)
     }
 
-    async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
+    async fn delete(&self, names: &[Name]) -> Result<(), StorageError> {
         let paths: Vec<_> = names.iter().map(|name| names::path(&self.prefix, *name)).collect();
         Ok(self.client.delete(&paths).await?)
     }

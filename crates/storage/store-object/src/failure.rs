@@ -4,7 +4,7 @@
 use std::{error::Error as StdError, fmt};
 
 use http::StatusCode;
-use klamm_store::{ConnectError, DriverError};
+use klamm_store::{ConnectError, StorageError};
 use object_store::Error;
 
 use crate::http::WrongRegionError;
@@ -65,9 +65,9 @@ impl fmt::Display for Failure {
     }
 }
 
-impl From<Failure> for DriverError {
+impl From<Failure> for StorageError {
     fn from(failure: Failure) -> Self {
-        Self(failure.to_string())
+        Self::Unavailable(failure.to_string())
     }
 }
 

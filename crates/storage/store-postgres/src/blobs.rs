@@ -5,7 +5,7 @@ use std::{ops::Range, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
-use klamm_store::{BlobError, BlobInfo, Blobs, Value, flatten};
+use klamm_store::{BlobInfo, Blobs, StorageError, Value, flatten};
 use klamm_store_remote::{Failure, retry, with_deadline};
 use tokio_postgres::types::Type;
 
@@ -90,27 +90,27 @@ impl PostgresBlobs {
 
 #[async_trait]
 impl Blobs for PostgresBlobs {
-    async fn put(&self, name: &str, value: Value) -> Result<(), BlobError> {
+    async fn put(&self, name: &str, value: Value) -> Result<(), StorageError> {
         let value = flatten(value);
         Ok(retry(|| self.put_once(name, &value)).await?)
     }
 
-    async fn get(&self, name: &str) -> Result<Option<Bytes>, BlobError> {
+    async fn get(&self, name: &str) -> Result<Option<Bytes>, StorageError> {
         match retry(|| self.size_once(name)).await? {
             Some(bytes) => self.get_range(name, 0..bytes).await,
             None => Ok(None),
         }
     }
 
-    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError> {
+    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, StorageError> {
         Ok(retry(|| self.get_once(name, &range)).await?)
     }
 
-    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, BlobError> {
+    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, StorageError> {
         Ok(retry(|| self.list_once(folder)).await?)
     }
 
-    async fn delete(&self, names: &[String]) -> Result<(), BlobError> {
+    async fn delete(&self, names: &[String]) -> Result<(), StorageError> {
         for batch in names.chunks(DELETE_BATCH_MAX) {
             retry(|| self.delete_once(batch)).await?;
         }

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_model::{Epoch, ShardId, Slot};
-use klamm_store::{Driver, DriverError, Key, Listing, Name, PutError, Small, Value, Written, flatten};
+use klamm_store::{Driver, Key, Listing, Name, PutError, Small, StorageError, Value, Written, flatten};
 use klamm_store_remote::{Failure, NewestEntry, READ_AHEAD_ENTRIES, append_max, backoff, retry};
 use tokio_postgres::types::Type;
 
@@ -142,11 +142,11 @@ impl Driver for PostgresDriver {
         self.newest.complete_put(self, name, newest.filter(|_| !has_newest)).await
     }
 
-    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
+    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, StorageError> {
         Ok(retry(|| self.write_once(CONFIRM_DURABLE_SQL, name, prefix, &[])).await?.is_some())
     }
 
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+    async fn get(&self, name: Name) -> Result<Option<Value>, StorageError> {
         let mut bytes_max = FIRST_GET_BYTES_MAX;
         loop {
             match retry(|| self.get_once(name, bytes_max)).await? {
@@ -156,18 +156,18 @@ impl Driver for PostgresDriver {
         }
     }
 
-    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
+    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, StorageError> {
         Ok(match retry(|| self.get_once(name, bytes_max as u64)).await? {
             GetOutcome::Value(value) => Small::Value(value),
             GetOutcome::Larger(_) => Small::Larger,
         })
     }
 
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         Ok(retry(|| self.list_once(listing)).await?)
     }
 
-    async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
+    async fn delete(&self, names: &[Name]) -> Result<(), StorageError> {
         self.newest.forget(names);
         for batch in names.chunks(DELETE_BATCH_MAX) {
             retry(|| self.delete_once(batch)).await?;

@@ -4,7 +4,7 @@ use std::{ops::Range, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use klamm_store::{BlobError, BlobInfo, Blobs, Value, flatten, value_bytes};
+use klamm_store::{BlobInfo, Blobs, StorageError, Value, flatten, value_bytes};
 use klamm_store_remote::Failure;
 use tokio::sync::MutexGuard;
 
@@ -171,15 +171,15 @@ impl RaftBlobs {
 
 #[async_trait]
 impl Blobs for RaftBlobs {
-    async fn put(&self, name: &str, value: Value) -> Result<(), BlobError> {
+    async fn put(&self, name: &str, value: Value) -> Result<(), StorageError> {
         Ok(self.try_put(name, &value).await?)
     }
 
-    async fn get(&self, name: &str) -> Result<Option<Bytes>, BlobError> {
+    async fn get(&self, name: &str) -> Result<Option<Bytes>, StorageError> {
         self.get_range(name, 0..u64::MAX).await
     }
 
-    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError> {
+    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, StorageError> {
         Ok(self.try_get(name, range).await?)
     }
 
@@ -194,7 +194,7 @@ impl Blobs for RaftBlobs {
         group.machine.storage.read_ranges(&stored, ranges).await.ok()
     }
 
-    async fn heal(&self, name: &str) -> Result<bool, BlobError> {
+    async fn heal(&self, name: &str) -> Result<bool, StorageError> {
         Ok(match self.0.route(shard_of(name)).await? {
             Route::Local(group) => {
                 group.read_repair(&self.0, &ValueName::Blob(name.into()), 0..0).await.is_some()
@@ -203,11 +203,11 @@ impl Blobs for RaftBlobs {
         })
     }
 
-    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, BlobError> {
+    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, StorageError> {
         Ok(self.try_list(folder).await?)
     }
 
-    async fn delete(&self, names: &[String]) -> Result<(), BlobError> {
+    async fn delete(&self, names: &[String]) -> Result<(), StorageError> {
         for same_shard in names.chunk_by(|one, other| shard_of(one) == shard_of(other)) {
             let names = same_shard.iter().map(|name| ValueName::Blob(name.as_str().into())).collect();
             let group = self.0.route(shard_of(&same_shard[0])).await?;

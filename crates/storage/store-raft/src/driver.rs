@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use klamm_model::{Epoch, ShardId, Slot};
-use klamm_store::{Driver, DriverError, Key, Listing, Name, PutError, Small, SpacePressure, Value, Written};
+use klamm_store::{Driver, Key, Listing, Name, PutError, Small, SpacePressure, StorageError, Value, Written};
 use klamm_store_remote::{Failure, append_max, backoff};
 
 use crate::{
@@ -47,13 +47,13 @@ impl Driver for RaftDriver {
         put_if_absent(node, shard, name, value, written).await
     }
 
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+    async fn get(&self, name: Name) -> Result<Option<Value>, StorageError> {
         Ok(self.try_get(name).await?)
     }
 
     /// Reads an entry from the local replica, without contacting the leader, if the replica has it. This is only called after a
     /// [`Self::get`], so the replica is at least as current as that call.
-    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
+    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, StorageError> {
         let Self(node, shard) = self;
         if let Route::Local(group) = node.route(shard.id).await? {
             let name = ValueName::Journal(name);
@@ -71,7 +71,7 @@ impl Driver for RaftDriver {
         self.get(name).await.map(Small::Value)
     }
 
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         let group = self.0.route(self.1.id).await?;
         group.ensure_linearizable().await?;
         let first = Name::Entry(Key { epoch: Epoch(0), slot: Slot(0) });
@@ -90,7 +90,7 @@ impl Driver for RaftDriver {
         Ok(names.collect())
     }
 
-    async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
+    async fn delete(&self, names: &[Name]) -> Result<(), StorageError> {
         if names.is_empty() {
             return Ok(());
         }

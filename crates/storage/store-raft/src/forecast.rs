@@ -8,7 +8,7 @@ use std::{
 use futures_util::future::join_all;
 use klamm_model::{BrokerId, ShardId};
 use klamm_peer::PeerError;
-use klamm_store::DriverError;
+use klamm_store::StorageError;
 use tokio::time::timeout;
 
 use crate::{
@@ -113,7 +113,7 @@ impl Replicas {
         &self,
         shards: &[ShardDemand],
         broker: BrokerId,
-    ) -> Result<RemovalForecast, DriverError> {
+    ) -> Result<RemovalForecast, StorageError> {
         let (table, mut survey) = (self.node.current_placement().await?, self.node.survey().await?);
         let before = survey.nodes.clone();
         survey.nodes.values_mut().for_each(|info| info.is_leaving |= info.broker == broker);

@@ -16,8 +16,8 @@ use klamm_machine::Corrupt;
 use klamm_model::{BrokerId, Epoch, Offset, PartitionId, ShardId, Slot, TopicId};
 use klamm_store::Place::{Journal, Segment};
 use klamm_store::{
-    AcquireError, BatchAt, BatchTime, Claim, Entry, EntryHash, EntryKind, Fault, Head, Key, Nonce, ReadError,
-    SegmentError, SegmentId, ShardStore, SpacePressure, TrimError, acquire, flatten,
+    AcquireError, BatchAt, BatchTime, Claim, Entry, EntryHash, EntryKind, Fault, Head, Key, Nonce, SegmentId,
+    ShardStore, SpacePressure, StorageError, acquire, flatten,
 };
 use parking_lot::Mutex;
 use tokio::{sync::mpsc, task::JoinHandle};
@@ -36,11 +36,7 @@ pub(crate) enum LogError {
     #[error(transparent)]
     Acquire(#[from] AcquireError),
     #[error(transparent)]
-    Read(#[from] ReadError),
-    #[error(transparent)]
-    Segment(#[from] SegmentError),
-    #[error(transparent)]
-    Trim(#[from] TrimError),
+    Storage(#[from] StorageError),
     /// A record has a valid checksum, but can't be decoded.
     #[error(transparent)]
     Record(#[from] Corrupt),
@@ -53,16 +49,15 @@ impl LogError {
     pub(crate) fn is_damage(&self) -> bool {
         match self {
             Self::Acquire(error) => error.fault() == Fault::Damaged,
-            Self::Read(error) => error.fault() == Fault::Damaged,
-            Self::Segment(error) => error.fault() == Fault::Damaged,
-            Self::Trim(_) | Self::Record(_) | Self::Io(_) => false,
+            Self::Storage(error) => error.fault() == Fault::Damaged,
+            Self::Record(_) | Self::Io(_) => false,
         }
     }
 }
 
 /// Returns whether a read of the log failed because a newer release wrote the entry.
 pub(crate) fn is_from_newer_release(error: &io::Error) -> bool {
-    matches!(error.get_ref().and_then(|cause| cause.downcast_ref()), Some(ReadError::TooNew { .. }))
+    matches!(error.get_ref().and_then(|cause| cause.downcast_ref()), Some(StorageError::TooNew(..)))
 }
 
 /// A callback that is called when an entry is durable, or with the error if it never will be.

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, io::ErrorKind, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use klamm_model::{BrokerId, ShardId};
-use klamm_store::{DriverError, flatten};
+use klamm_store::{StorageError, flatten};
 use klamm_store_remote::Failure;
 use tokio::time::timeout;
 
@@ -181,7 +181,7 @@ impl Replicas {
         shards: &[ShardDemand],
         occasion: &Occasion,
         is_preview: bool,
-    ) -> Result<PlacementPlan, DriverError> {
+    ) -> Result<PlacementPlan, StorageError> {
         loop {
             let table = self.node.current_placement().await?;
             let survey = self.node.survey().await?;

@@ -15,8 +15,8 @@ use async_trait::async_trait;
 use futures_util::TryStreamExt as _;
 use klamm_model::{Bug, Epoch, Reconciled, Reconciliation, ShardId, planted};
 use klamm_store::{
-    Carrier, Claim, Driver, DriverError, Entry, EntryKind, Header, Journal as _, Key, Listing, Name, Nonce,
-    Ownership, PutError, Value, Written, acquire,
+    Carrier, Claim, Driver, Entry, EntryKind, Header, Journal as _, Key, Listing, Name, Nonce, Ownership,
+    PutError, StorageError, Value, Written, acquire,
     entry::{HEADER_BYTES, crc32c},
     flatten, value_bytes,
 };
@@ -294,24 +294,24 @@ impl Driver for DraftJournal {
         Ok(())
     }
 
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+    async fn get(&self, name: Name) -> Result<Option<Value>, StorageError> {
         match self.state.values.get(&ValueName::Journal(name)) {
             Some(stored) => self
                 .storage
                 .read(stored)
                 .await
                 .map(Some)
-                .map_err(|error| DriverError::new("can't read the replica", error)),
+                .map_err(|error| StorageError::failed("can't read the replica", error)),
             None => Ok(self.puts.lock().get(&name).cloned()),
         }
     }
 
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         let names = BTreeSet::from_iter(self.state.journal_names().chain(self.puts.lock().keys().copied()));
         Ok(names.into_iter().filter(|name| listing.includes(*name)).collect())
     }
 
-    async fn delete(&self, _: &[Name]) -> Result<(), DriverError> {
-        Err(DriverError("a takeover deletes nothing".to_owned()))
+    async fn delete(&self, _: &[Name]) -> Result<(), StorageError> {
+        Err(StorageError::Unavailable("a takeover deletes nothing".to_owned()))
     }
 }

@@ -16,7 +16,7 @@ use klamm_env::Env;
 use klamm_machine::{Corrupt, Format as _};
 use klamm_model::{BrokerId, ShardId, Slot};
 use klamm_store::{
-    Driver, DriverError, Entry, Listing, Name, PutError, Value, Written, flatten, value_bytes,
+    Driver, Entry, Listing, Name, PutError, StorageError, Value, Written, flatten, value_bytes,
 };
 
 use crate::{
@@ -401,18 +401,18 @@ impl Driver for LocalReplica {
         Err(PutError::Refused(READ_ONLY_MESSAGE.to_owned()))
     }
 
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+    async fn get(&self, name: Name) -> Result<Option<Value>, StorageError> {
         let name = ValueName::Journal(name);
         let value =
-            self.read(&name).await.map_err(|error| DriverError::new("can't read the replica", error))?;
+            self.read(&name).await.map_err(|error| StorageError::failed("can't read the replica", error))?;
         Ok(value.map(|bytes| vec![bytes]))
     }
 
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         Ok(self.state.journal_names().filter(|name| listing.includes(*name)).collect())
     }
 
-    async fn delete(&self, _: &[Name]) -> Result<(), DriverError> {
-        Err(DriverError(READ_ONLY_MESSAGE.to_owned()))
+    async fn delete(&self, _: &[Name]) -> Result<(), StorageError> {
+        Err(StorageError::Unavailable(READ_ONLY_MESSAGE.to_owned()))
     }
 }

@@ -8,11 +8,11 @@ use async_trait::async_trait;
 use futures_util::TryStreamExt as _;
 use klamm_env::Env;
 use klamm_model::Slot;
-use klamm_store::{AppendError, Head, Journal, ReadError, ShardStore, Tail, TrimError, Written};
+use klamm_store::{AppendError, Head, Item, Journal, ShardStore, StorageError, Tail, Written};
 use klamm_store_file::{FileStore, OpenedStore, Options};
 use klamm_testing::TempDir;
 use openraft::{
-    EntryPayload, RaftLogReader as _, StorageError,
+    EntryPayload, RaftLogReader as _,
     storage::{IOFlushed, RaftLogStorage as _},
     testing::log::{StoreBuilder, Suite},
 };
@@ -45,7 +45,7 @@ struct Builder;
 impl StoreBuilder<Types, GroupLog, GroupStateMachine, (TempDir, Arc<FileStore>)> for Builder {
     async fn build(
         &self,
-    ) -> Result<((TempDir, Arc<FileStore>), GroupLog, GroupStateMachine), StorageError<Types>> {
+    ) -> Result<((TempDir, Arc<FileStore>), GroupLog, GroupStateMachine), openraft::StorageError<Types>> {
         let folder = TempDir::fast();
         let opened = log(folder.path()).await;
         let claim = claim(SHARED_LOG_SHARD_ID, 1, [1; 16], 0);
@@ -140,11 +140,11 @@ async fn entries_are_applied_without_their_values() {
 /// The advice to replace the disk is given only for errors that count as damage.
 #[test]
 fn damage_is_recognized_by_the_type_of_the_error() {
-    let damaged = ReadError::Damaged { slot: Slot(1), what: "a bad checksum".to_owned() };
+    let damaged = StorageError::Damaged(Item::Slot(Slot(1)), "a bad checksum".to_owned());
     assert!(LogError::Acquire(damaged.clone().into()).is_damage());
-    assert!(LogError::Read(damaged).is_damage());
-    assert!(!LogError::Read(ReadError::TooNew { slot: Slot(1), what: String::new() }).is_damage());
-    assert!(!LogError::Read(ReadError::Io("the cable is damaged".to_owned())).is_damage());
+    assert!(LogError::Storage(damaged).is_damage());
+    assert!(!LogError::Storage(StorageError::TooNew(Item::Slot(Slot(1)), String::new())).is_damage());
+    assert!(!LogError::Storage(StorageError::no_response("the cable is damaged")).is_damage());
 }
 
 #[tokio::test]
@@ -204,19 +204,19 @@ impl Journal for GatedJournal {
         self.0.append(entry, written).await
     }
 
-    async fn read(&self, from: Slot, bytes_max: usize) -> Result<Vec<klamm_store::Entry>, ReadError> {
+    async fn read(&self, from: Slot, bytes_max: usize) -> Result<Vec<klamm_store::Entry>, StorageError> {
         self.0.read(from, bytes_max).await
     }
 
-    async fn tail(&self) -> Result<Tail, ReadError> {
+    async fn tail(&self) -> Result<Tail, StorageError> {
         self.0.tail().await
     }
 
-    async fn head(&self) -> Result<Option<Head>, ReadError> {
+    async fn head(&self) -> Result<Option<Head>, StorageError> {
         self.0.head().await
     }
 
-    async fn trim(&self, head: Head) -> Result<(), TrimError> {
+    async fn trim(&self, head: Head) -> Result<(), StorageError> {
         self.0.trim(head).await
     }
 }

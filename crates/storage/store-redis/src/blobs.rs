@@ -7,7 +7,7 @@ use std::{ops::Range, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
-use klamm_store::{BlobError, BlobInfo, Blobs, Value, flatten};
+use klamm_store::{BlobInfo, Blobs, StorageError, Value, flatten};
 use klamm_store_remote::{Failure, SharedConnection, retry, with_deadline};
 use redis::{Cmd, FromRedisValue, Pipeline, aio::MultiplexedConnection, cmd, pipe};
 
@@ -182,24 +182,24 @@ fn first_path_component(name: &str) -> &str {
 
 #[async_trait]
 impl Blobs for RedisBlobs {
-    async fn put(&self, name: &str, value: Value) -> Result<(), BlobError> {
+    async fn put(&self, name: &str, value: Value) -> Result<(), StorageError> {
         let value = flatten(value);
         Ok(retry(|| self.put_once(name, &value)).await?)
     }
 
-    async fn get(&self, name: &str) -> Result<Option<Bytes>, BlobError> {
+    async fn get(&self, name: &str) -> Result<Option<Bytes>, StorageError> {
         self.get_range(name, 0..u64::MAX).await
     }
 
-    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError> {
+    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, StorageError> {
         Ok(retry(|| self.get_once(name, &range)).await?)
     }
 
-    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, BlobError> {
+    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, StorageError> {
         Ok(retry(|| self.list_once(folder)).await?)
     }
 
-    async fn delete(&self, names: &[String]) -> Result<(), BlobError> {
+    async fn delete(&self, names: &[String]) -> Result<(), StorageError> {
         // In a Redis cluster, blobs with different first path components may be on different nodes, so they are deleted separately.
         for same_node in names.chunk_by(|one, other| first_path_component(one) == first_path_component(other))
         {

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use futures_util::future::try_join;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{
-    Driver, DriverError, Key, Listing, Name, PutError, Small, SpacePressure, Value, Written, flatten,
+    Driver, Key, Listing, Name, PutError, Small, SpacePressure, StorageError, Value, Written, flatten,
 };
 use klamm_store_remote::{
     Failure, NewestEntry, READ_AHEAD_ENTRIES, append_max, backoff, retry, with_deadline,
@@ -142,28 +142,28 @@ impl Driver for RedisDriver {
         self.newest.complete_put(self, name, newest.filter(|_| newest_bytes == 0)).await
     }
 
-    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
+    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, StorageError> {
         let mut confirm = cmd("EVAL");
         confirm.arg(CONFIRM_DURABLE_SCRIPT).arg(1).arg(self.hash_key_for(name)).arg(field(name)).arg(prefix);
         Ok(retry(|| self.write(prefix.len() as u64, &confirm)).await?)
     }
 
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+    async fn get(&self, name: Name) -> Result<Option<Value>, StorageError> {
         match retry(|| self.get_once(name, u64::MAX)).await? {
             Small::Value(value) => Ok(value),
             Small::Larger => unreachable!("no value is so large"),
         }
     }
 
-    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
+    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, StorageError> {
         Ok(retry(|| self.get_once(name, bytes_max as u64)).await?)
     }
 
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         Ok(retry(|| self.list_once(listing)).await?)
     }
 
-    async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
+    async fn delete(&self, names: &[Name]) -> Result<(), StorageError> {
         self.newest.forget(names);
         for same_hash in names.chunk_by(|one, other| self.hash_key_for(*one) == self.hash_key_for(*other)) {
             for batch in same_hash.chunks(DELETE_BATCH_MAX) {

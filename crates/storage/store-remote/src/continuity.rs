@@ -30,7 +30,8 @@ impl NewestEntry {
     ) -> Result<(), PutError> {
         if let Some(Key { slot, .. }) = absent {
             // A put with an unknown outcome would be read back and acknowledged, so this failure is final too.
-            let heads = driver.list(Listing::Heads).await.map_err(|error| PutError::Refused(error.0))?;
+            let heads =
+                driver.list(Listing::Heads).await.map_err(|error| PutError::Refused(error.to_string()))?;
             if heads.last().is_none_or(|head| *head <= Name::Head(slot)) {
                 return Err(PutError::Refused(format!(
                     "it has lost the acknowledged slot {slot}, so it was emptied or rolled back"

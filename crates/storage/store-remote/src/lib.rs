@@ -7,7 +7,7 @@ mod lines;
 use std::{future::Future, path::Path, time::Duration};
 
 use klamm_env::{Backoff, Env};
-use klamm_store::{BlobError, ConnectError, DriverError, PutError};
+use klamm_store::{ConnectError, PutError, StorageError};
 use tokio::time::{sleep, timeout};
 
 pub use continuity::NewestEntry;
@@ -46,15 +46,9 @@ impl From<Failure> for ConnectError {
     }
 }
 
-impl From<Failure> for DriverError {
+impl From<Failure> for StorageError {
     fn from(failure: Failure) -> Self {
-        Self(failure.text)
-    }
-}
-
-impl From<Failure> for BlobError {
-    fn from(failure: Failure) -> Self {
-        Self(failure.text)
+        Self::Unavailable(failure.text)
     }
 }
 

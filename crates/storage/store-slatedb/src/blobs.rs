@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use klamm_store::{BlobError, BlobInfo, Blobs, Value, flatten};
+use klamm_store::{BlobInfo, Blobs, StorageError, Value, flatten};
 use klamm_store_object::DirectStoreAccess;
 use klamm_store_remote::Failure;
 use parking_lot::Mutex;
@@ -66,7 +66,7 @@ impl SlateBlobs {
 
 #[async_trait]
 impl Blobs for SlateBlobs {
-    async fn put(&self, name: &str, value: Value) -> Result<(), BlobError> {
+    async fn put(&self, name: &str, value: Value) -> Result<(), StorageError> {
         let value = flatten(value);
         let put = || {
             let mut batch = WriteBatch::new();
@@ -77,11 +77,11 @@ impl Blobs for SlateBlobs {
         Ok(self.database(name).write(value.len() as u64, put).await?)
     }
 
-    async fn get(&self, name: &str) -> Result<Option<Bytes>, BlobError> {
+    async fn get(&self, name: &str) -> Result<Option<Bytes>, StorageError> {
         Ok(self.read_blob(name).await?)
     }
 
-    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError> {
+    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, StorageError> {
         let value = self.read_blob(name).await?;
         Ok(value.map(|value| {
             let [start, end] = [range.start, range.end].map(|at| at.min(value.len() as u64) as usize);
@@ -89,7 +89,7 @@ impl Blobs for SlateBlobs {
         }))
     }
 
-    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, BlobError> {
+    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, StorageError> {
         let list = |db: Arc<Db>| async move {
             db.refresh_manifest().await?;
             let mut found = db.scan_prefix(size_key(&format!("{folder}/")), ..).await?;
@@ -106,7 +106,7 @@ impl Blobs for SlateBlobs {
         Ok(self.database(folder).execute(0, list).await?)
     }
 
-    async fn delete(&self, names: &[String]) -> Result<(), BlobError> {
+    async fn delete(&self, names: &[String]) -> Result<(), StorageError> {
         let shard_name = |name: &str| name.split('/').next().map(str::to_owned);
         for same_shard in names.chunk_by(|one, other| shard_name(one) == shard_name(other)) {
             let delete = || {

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use klamm_env::Clock;
-use klamm_store::{BlobError, BlobInfo, Blobs, Value, flatten};
+use klamm_store::{BlobInfo, Blobs, StorageError, Value, flatten};
 use klamm_store_remote::{Failure, retry};
 
 use crate::{keys::prefix_range, parts, server::ClusterClient};
@@ -91,19 +91,19 @@ fn decode_u64(bytes: &[u8]) -> Option<u64> {
 
 #[async_trait]
 impl Blobs for TikvBlobs {
-    async fn put(&self, name: &str, value: Value) -> Result<(), BlobError> {
+    async fn put(&self, name: &str, value: Value) -> Result<(), StorageError> {
         Ok(self.put_parts(name, &flatten(value)).await?)
     }
 
-    async fn get(&self, name: &str) -> Result<Option<Bytes>, BlobError> {
+    async fn get(&self, name: &str) -> Result<Option<Bytes>, StorageError> {
         self.get_range(name, 0..u64::MAX).await
     }
 
-    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError> {
+    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, StorageError> {
         Ok(self.get_parts(name, range).await?)
     }
 
-    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, BlobError> {
+    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, StorageError> {
         let values = self.key("value", "");
         let pairs = self.server.scan_pairs(prefix_range(&self.key("value", folder))).await?;
         let info = |(key, size): (String, Vec<u8>)| {
@@ -112,7 +112,7 @@ impl Blobs for TikvBlobs {
         Ok(pairs.into_iter().filter_map(info).collect())
     }
 
-    async fn delete(&self, names: &[String]) -> Result<(), BlobError> {
+    async fn delete(&self, names: &[String]) -> Result<(), StorageError> {
         let delete = |name: String| async move { self.delete_one(&name).await };
         let deletes = stream::iter(names.to_vec()).map(delete);
         Ok(deletes.buffer_unordered(CONCURRENT_DELETES).try_collect().await?)

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use klamm_model::ShardId;
 use klamm_store::{
-    Driver, DriverError, Key, Listing, Name, PutError, Small, Value, Written, flatten, value_bytes,
+    Driver, Key, Listing, Name, PutError, Small, StorageError, Value, Written, flatten, value_bytes,
 };
 use klamm_store_remote::{Failure, READ_AHEAD_ENTRIES, append_max, backoff, retry};
 use twox_hash::XxHash3_128;
@@ -133,18 +133,18 @@ impl Driver for TikvDriver {
         }
     }
 
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+    async fn get(&self, name: Name) -> Result<Option<Value>, StorageError> {
         match self.get_at_most(name, u64::MAX).await? {
             Small::Value(value) => Ok(value),
             Small::Larger => unreachable!("no value is so large"),
         }
     }
 
-    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
+    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, StorageError> {
         Ok(self.get_at_most(name, bytes_max as u64).await?)
     }
 
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         if listing == Listing::Heads {
             let folder = self.keys.heads();
             let heads = self.server.keys(prefix_range(&folder)).await?;
@@ -164,7 +164,7 @@ impl Driver for TikvDriver {
         Ok(entries.filter(is_wanted).map(Name::Entry).collect())
     }
 
-    async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
+    async fn delete(&self, names: &[Name]) -> Result<(), StorageError> {
         retry(|| self.delete_parts(names)).await?;
         Ok(self.server.delete_atomic(names.iter().map(|name| self.keys.key_for(*name)).collect()).await?)
     }

@@ -4,7 +4,7 @@
 use klamm_model::{BrokerId, Epoch, ShardId, Slot};
 
 use crate::{
-    AppendError, Entry, EntryHash, EntryKind, Head, Header, Journal, Key, Nonce, ReadError, Tail, Written,
+    AppendError, Entry, EntryHash, EntryKind, Head, Header, Journal, Key, Nonce, StorageError, Tail, Written,
     entry::crc32c,
 };
 
@@ -52,7 +52,7 @@ pub struct Ownership {
 pub enum AcquireError {
     /// The journal can't be read.
     #[error(transparent)]
-    Read(#[from] ReadError),
+    Read(#[from] StorageError),
     /// The Takeover entry could not be written.
     #[error("the takeover was not written: {0}")]
     Append(AppendError),

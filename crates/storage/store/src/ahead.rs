@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesOrdered};
 
-use crate::{Driver, DriverError, Key, Name, Small, Value, value_bytes};
+use crate::{Driver, Key, Name, Small, StorageError, Value, value_bytes};
 
 /// The size of the largest value that is read ahead. A larger value is read when the caller requests it, and read-ahead then stops until a
 /// small value arrives.
@@ -23,7 +23,7 @@ const READ_AHEAD_BYTES_MAX: usize = 4 << 20;
 pub(crate) struct ReadAhead<'a, D: ?Sized> {
     driver: &'a D,
     keys: VecDeque<Key>,
-    gets: FuturesOrdered<BoxFuture<'a, Result<Small, DriverError>>>,
+    gets: FuturesOrdered<BoxFuture<'a, Result<Small, StorageError>>>,
     /// The maximum number of reads in flight. It doubles with each value, so that a short scan wastes few requests.
     window: usize,
 }
@@ -38,7 +38,7 @@ impl<'a, D: Driver + ?Sized> ReadAhead<'a, D> {
     pub(crate) async fn get(
         &mut self,
         predict_key: impl Fn(usize) -> Option<Key> + Send,
-    ) -> Result<Option<Value>, DriverError> {
+    ) -> Result<Option<Value>, StorageError> {
         if self.keys.front().copied() != predict_key(0) {
             self.keys.clear();
             self.gets = FuturesOrdered::new();
@@ -66,7 +66,7 @@ impl<'a, D: Driver + ?Sized> ReadAhead<'a, D> {
         Ok(value)
     }
 
-    fn get_unbounded(&self, key: Key) -> BoxFuture<'a, Result<Small, DriverError>> {
+    fn get_unbounded(&self, key: Key) -> BoxFuture<'a, Result<Small, StorageError>> {
         self.driver.get(Name::Entry(key)).map(|value| value.map(Small::Value)).boxed()
     }
 }

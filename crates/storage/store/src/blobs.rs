@@ -10,6 +10,8 @@ use std::ops::Range;
 use async_trait::async_trait;
 use bytes::Bytes;
 
+use crate::StorageError;
+
 use crate::{PutError, Value};
 
 /// A blob's entry in a listing.
@@ -21,23 +23,11 @@ pub struct BlobInfo {
     pub bytes: u64,
 }
 
-/// The failure of a blob operation, after all retries.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct BlobError(pub String);
-
-impl BlobError {
-    /// Wraps an error, prefixed with the operation that failed.
-    pub fn new(operation: &str, error: impl std::fmt::Display) -> Self {
-        Self(format!("{operation}: {error}"))
-    }
-}
-
 /// A store of immutable blobs.
 #[async_trait]
 pub trait Blobs: Send + Sync + 'static {
     /// Stores a blob durably.
-    async fn put(&self, name: &str, value: Value) -> Result<(), BlobError>;
+    async fn put(&self, name: &str, value: Value) -> Result<(), StorageError>;
     /// Returns true if the store supports [`Blobs::create`]. In such a store, every value that can be read is durable.
     fn can_create(&self) -> bool {
         false
@@ -47,9 +37,9 @@ pub trait Blobs: Send + Sync + 'static {
         Err(PutError::Refused("it has no conditional puts".to_owned()))
     }
     /// Returns a blob, or `None` if it does not exist.
-    async fn get(&self, name: &str) -> Result<Option<Bytes>, BlobError>;
+    async fn get(&self, name: &str) -> Result<Option<Bytes>, StorageError>;
     /// Returns a byte range of a blob, truncated at the blob's end, or `None` if the blob does not exist.
-    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError>;
+    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, StorageError>;
     /// Returns true if the blob is on this machine's disk, so that [`Blobs::read_local`] can serve its ranges.
     fn is_local(&self, name: &str) -> bool {
         let _ = name;
@@ -62,12 +52,12 @@ pub trait Blobs: Send + Sync + 'static {
         None
     }
     /// Replaces a damaged blob with another replica of it, if the store has several. Returns true if the blob was replaced.
-    async fn heal(&self, name: &str) -> Result<bool, BlobError> {
+    async fn heal(&self, name: &str) -> Result<bool, StorageError> {
         let _ = name;
         Ok(false)
     }
     /// Lists all blobs whose names start with `folder` and `/`, sorted by name.
-    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, BlobError>;
+    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, StorageError>;
     /// Deletes blobs. Names that do not exist are ignored.
-    async fn delete(&self, names: &[String]) -> Result<(), BlobError>;
+    async fn delete(&self, names: &[String]) -> Result<(), StorageError>;
 }

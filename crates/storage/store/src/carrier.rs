@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use crate::{
-    AppendError, Driver, DriverError, Entry, EntryHash, EntryKind, Head, Header, Journal, Key, Listing, Name,
-    PutError, ReadError, Tail, TrimError, Value, WriteGate, Written,
+    AppendError, Driver, Entry, EntryHash, EntryKind, Head, Header, Item, Journal, Key, Listing, Name,
+    PutError, StorageError, Tail, Value, WriteGate, Written,
     ahead::ReadAhead,
     chain::Chain,
     entry::{self, EntryError},
@@ -58,12 +58,12 @@ enum BadEntryReason {
 }
 
 impl BadEntryReason {
-    fn at(&self, slot: Slot) -> ReadError {
+    fn at(&self, slot: Slot) -> StorageError {
         match self {
             Self::Undecodable(error) if error.is_newer() => {
-                ReadError::TooNew { slot, what: self.to_string() }
+                StorageError::TooNew(Item::Slot(slot), self.to_string())
             }
-            _ => ReadError::Damaged { slot, what: self.to_string() },
+            _ => StorageError::Damaged(Item::Slot(slot), self.to_string()),
         }
     }
 }
@@ -75,7 +75,7 @@ impl<D: Driver + ?Sized> Carrier<D> {
         Self { driver, shard, chain }
     }
 
-    async fn get_entry(&self, key: Key) -> Result<Option<Result<Entry, BadEntryReason>>, ReadError> {
+    async fn get_entry(&self, key: Key) -> Result<Option<Result<Entry, BadEntryReason>>, StorageError> {
         let value = self.driver.get(Name::Entry(key)).await.map_err(io_error)?;
         Ok(value.map(|value| self.decode(key, &value)))
     }
@@ -101,7 +101,7 @@ impl<D: Driver + ?Sized> Carrier<D> {
         &self,
         head: Option<&Head>,
         unconfirmed: &mut UnconfirmedHeaders,
-    ) -> Result<(Chain, Key, EntryHash, ChainEnd), ReadError> {
+    ) -> Result<(Chain, Key, EntryHash, ChainEnd), StorageError> {
         let mut next = match head {
             Some(head) => Key { epoch: head.key_epoch, slot: head.slot },
             None => Key { epoch: Epoch(0), slot: Slot(0) },
@@ -142,10 +142,10 @@ impl<D: Driver + ?Sized> Carrier<D> {
         from: Slot,
         bytes_max: usize,
         unconfirmed: &mut UnconfirmedHeaders,
-    ) -> Result<Vec<Entry>, ReadError> {
+    ) -> Result<Vec<Entry>, StorageError> {
         let (first, end) = {
             let chain = self.chain.lock();
-            (chain.key(from).ok_or(ReadError::Trimmed { asked: from, head: chain.start() })?, chain.end())
+            (chain.key(from).ok_or(StorageError::Trimmed { asked: from, head: chain.start() })?, chain.end())
         };
         let (mut key, mut hash, mut bytes, mut entries) = (first, None, 0, Vec::<Entry>::new());
         let mut ahead = ReadAhead::new(&*self.driver);
@@ -164,12 +164,12 @@ impl<D: Driver + ?Sized> Carrier<D> {
                     None if entries.is_empty() && from < end => {
                         return Err(match self.head().await? {
                             Some(head) if head.slot > from => {
-                                ReadError::Trimmed { asked: from, head: head.slot }
+                                StorageError::Trimmed { asked: from, head: head.slot }
                             }
-                            _ => ReadError::Damaged {
-                                slot: from,
-                                what: "an entry that existed earlier is missing".to_owned(),
-                            },
+                            _ => StorageError::Damaged(
+                                Item::Slot(from),
+                                "an entry that existed earlier is missing".to_owned(),
+                            ),
                         });
                     }
                     None => break,
@@ -178,7 +178,7 @@ impl<D: Driver + ?Sized> Carrier<D> {
                 };
             if hash.is_some_and(|hash| hash != entry.header.previous) {
                 let what = "the entry does not follow the one before it".to_owned();
-                return Err(ReadError::Damaged { slot: key.slot, what });
+                return Err(StorageError::Damaged(Item::Slot(key.slot), what));
             }
             hash = Some(entry.header.hash());
             bytes += entry.header.payload_bytes as usize + entry::HEADER_BYTES;
@@ -192,7 +192,7 @@ impl<D: Driver + ?Sized> Carrier<D> {
     }
 
     /// Returns true if the walked chain, which ends before `next`, contains the head marker's entry (rule 7).
-    async fn contains_head(&self, chain: &Chain, next: Key, head: &Head) -> Result<bool, ReadError> {
+    async fn contains_head(&self, chain: &Chain, next: Key, head: &Head) -> Result<bool, StorageError> {
         let Some(key) = chain.key(head.slot).filter(|key| key.slot < next.slot) else { return Ok(false) };
         Ok(matches!(self.get_entry(key).await?, Some(Ok(entry)) if entry.header.hash() == head.hash))
     }
@@ -204,10 +204,10 @@ impl<D: Driver + ?Sized> Carrier<D> {
         &self,
         next: Key,
         known: Option<Key>,
-    ) -> Result<Option<Slot>, ReadError> {
+    ) -> Result<Option<Slot>, StorageError> {
         let names = self.driver.list(Listing::EntriesFrom(known.unwrap_or(next))).await.map_err(io_error)?;
         if known.is_some_and(|key| !names.contains(&Name::Entry(key))) && !planted(Bug::TrustShortListing) {
-            return Err(ReadError::Io("its listing omits an entry that exists".to_owned()));
+            return Err(StorageError::no_response("its listing omits an entry that exists"));
         }
         let beyond = |name: &Name| match *name {
             Name::Entry(key) if key.epoch >= next.epoch && key.slot > next.slot => Some(key),
@@ -286,7 +286,7 @@ impl<D: Driver + ?Sized> Carrier<D> {
         Err(AppendError::Unknown(key.slot, last_error.clone()))
     }
 
-    async fn get_head(&self, slot: Slot) -> Result<Option<Head>, ReadError> {
+    async fn get_head(&self, slot: Slot) -> Result<Option<Head>, StorageError> {
         let Some(value) = self.driver.get(Name::Head(slot)).await.map_err(io_error)? else { return Ok(None) };
         let value = flatten(value);
         Head::decode(&value).map(Some).ok_or_else(|| {
@@ -294,18 +294,18 @@ impl<D: Driver + ?Sized> Carrier<D> {
                 let what = format!(
                     "{NEWER_RELEASE_PHRASE}: the head marker has an unknown version; use a newer release"
                 );
-                return ReadError::TooNew { slot, what };
+                return StorageError::TooNew(Item::Slot(slot), what);
             }
-            ReadError::Damaged { slot, what: "the head marker is damaged".to_owned() }
+            StorageError::Damaged(Item::Slot(slot), "the head marker is damaged".to_owned())
         })
     }
 
     /// Makes sure that a head marker that was read is durable. Returns false if the store no longer has it.
-    async fn confirm_head(&self, head: &Head) -> Result<bool, DriverError> {
+    async fn confirm_head(&self, head: &Head) -> Result<bool, StorageError> {
         self.driver.confirm(Name::Head(head.slot), &head.encode()).await
     }
 
-    async fn delete_below(&self, slot: Slot) -> Result<(), DriverError> {
+    async fn delete_below(&self, slot: Slot) -> Result<(), StorageError> {
         let mut names = self.driver.list_for_trim(Listing::Heads).await?;
         names.retain(|name| matches!(name, Name::Head(head) if *head < slot));
         let mut unknown = Vec::new();
@@ -336,8 +336,8 @@ fn slot_plus(slot: Slot, n: usize) -> Option<Slot> {
     slot.0.checked_add(n as u64).map(Slot)
 }
 
-fn io_error(error: DriverError) -> ReadError {
-    ReadError::Io(error.0)
+fn io_error(error: StorageError) -> StorageError {
+    StorageError::no_response(error)
 }
 
 #[async_trait]
@@ -358,11 +358,11 @@ impl<D: Driver + ?Sized> Journal for Carrier<D> {
         }
     }
 
-    async fn read(&self, from: Slot, bytes_max: usize) -> Result<Vec<Entry>, ReadError> {
+    async fn read(&self, from: Slot, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
         for _ in 0..SCAN_TRIES_MAX {
             let mut unconfirmed = UnconfirmedHeaders::default();
             let read = self.read_including_unconfirmed(from, bytes_max, &mut unconfirmed).await;
-            if matches!(read, Err(ReadError::Io(_))) {
+            if matches!(read, Err(StorageError::Unavailable(_))) {
                 return read;
             }
             if unconfirmed.confirm(&*self.driver).await.map_err(io_error)? {
@@ -373,10 +373,10 @@ impl<D: Driver + ?Sized> Journal for Carrier<D> {
                 return Ok(entries);
             }
         }
-        Err(ReadError::Io("concurrent trims invalidated every read; try again".to_owned()))
+        Err(StorageError::no_response("concurrent trims invalidated every read; try again"))
     }
 
-    async fn tail(&self) -> Result<Tail, ReadError> {
+    async fn tail(&self) -> Result<Tail, StorageError> {
         let epoch_before = self.chain.lock().epoch();
         for _ in 0..SCAN_TRIES_MAX {
             let head = self.head().await?;
@@ -405,7 +405,7 @@ impl<D: Driver + ?Sized> Journal for Carrier<D> {
             }
             if !is_valid {
                 let what = "the entry that the head marker names is gone".to_owned();
-                return Err(ReadError::Damaged { slot: next.slot, what });
+                return Err(StorageError::Damaged(Item::Slot(next.slot), what));
             }
             // A trim leaves the Takeovers. So a journal whose head marker is not listed looks like a new one.
             let known = chain.final_takeover().filter(|_| current_head.is_none());
@@ -416,7 +416,7 @@ impl<D: Driver + ?Sized> Journal for Carrier<D> {
                         continue;
                     }
                     let what = format!("the entry is missing, but slot {beyond} records that it was durable");
-                    return Err(ReadError::Damaged { slot: next.slot, what });
+                    return Err(StorageError::Damaged(Item::Slot(next.slot), what));
                 }
             }
             assert!(head.as_ref().is_none_or(|head| head.slot < next.slot), "the chain contains its head");
@@ -427,10 +427,10 @@ impl<D: Driver + ?Sized> Journal for Carrier<D> {
             }
             return Ok(Tail { next, hash, head });
         }
-        Err(ReadError::Io("concurrent trims invalidated every scan; try again".to_owned()))
+        Err(StorageError::no_response("concurrent trims invalidated every scan; try again"))
     }
 
-    async fn head(&self) -> Result<Option<Head>, ReadError> {
+    async fn head(&self) -> Result<Option<Head>, StorageError> {
         for _ in 0..SCAN_TRIES_MAX {
             let heads = self.driver.list(Listing::Heads).await.map_err(io_error)?;
             let Some(Name::Head(slot)) = heads.last().copied() else { return Ok(None) };
@@ -439,15 +439,17 @@ impl<D: Driver + ?Sized> Journal for Carrier<D> {
                 return Ok(Some(head));
             }
         }
-        Err(ReadError::Io("concurrent trims invalidated every read of the head marker; try again".to_owned()))
+        Err(StorageError::no_response(
+            "concurrent trims invalidated every read of the head marker; try again",
+        ))
     }
 
     fn gate(&self) -> Option<Arc<dyn WriteGate>> {
         self.driver.gate()
     }
 
-    async fn trim(&self, head: Head) -> Result<(), TrimError> {
-        let trim_error = |error: &dyn std::fmt::Display| TrimError(error.to_string());
+    async fn trim(&self, head: Head) -> Result<(), StorageError> {
+        let trim_error = |error: &dyn std::fmt::Display| StorageError::not_trimmed(error);
         if planted(Bug::DeleteBeforeHead) {
             self.delete_below(head.slot).await.map_err(|e| trim_error(&e))?;
         }
@@ -472,7 +474,7 @@ impl<D: Driver + ?Sized> Journal for Carrier<D> {
             }
             if let Some(other) = marker.as_ref().filter(|marker| marker.slot == head.slot && **marker != head)
             {
-                return Err(TrimError(format!(
+                return Err(StorageError::not_trimmed(format!(
                     "slot {} is the head of another checkpoint already",
                     other.slot
                 )));
@@ -485,6 +487,6 @@ impl<D: Driver + ?Sized> Journal for Carrier<D> {
                 return self.delete_below(head.slot).await.map_err(|e| trim_error(&e));
             }
         }
-        Err(TrimError("the store did not persist the head marker".to_owned()))
+        Err(StorageError::not_trimmed("the store did not persist the head marker"))
     }
 }

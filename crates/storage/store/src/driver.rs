@@ -10,6 +10,7 @@ use bytes::{Bytes, BytesMut};
 use klamm_model::Slot;
 use tokio::sync::oneshot;
 
+use crate::StorageError;
 use crate::{Key, WriteGate};
 
 /// A byte string that is held as a list of buffers, to avoid copying them into one.
@@ -124,18 +125,6 @@ pub enum PutError {
     Refused(String),
 }
 
-/// The failure of a call to a driver's store.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct DriverError(pub String);
-
-impl DriverError {
-    /// Wraps an error, prefixed with the operation that failed.
-    pub fn new(operation: &str, error: impl std::fmt::Display) -> Self {
-        Self(format!("{operation}: {error}"))
-    }
-}
-
 /// The result of `Driver::get_small`, which limits the size of the value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Small {
@@ -170,24 +159,24 @@ pub trait Driver: Send + Sync + 'static {
     /// orders its writes performs them in the order in which they were started.
     async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError>;
     /// Returns the value, or `None` if the name is absent.
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError>;
+    async fn get(&self, name: Name) -> Result<Option<Value>, StorageError>;
     /// Returns the selected names in sorted order.
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError>;
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, StorageError>;
     /// Deletes values. Names that do not exist are ignored.
-    async fn delete(&self, names: &[Name]) -> Result<(), DriverError>;
+    async fn delete(&self, names: &[Name]) -> Result<(), StorageError>;
 
     /// Makes sure that a value that `get` returned is durable. Returns true if the name holds a durable value that starts with `prefix`.
     /// Returns false if the name is absent or holds another value, as can happen after a failover.
     ///
     /// The default suits stores in which every readable value is durable. Any other store must compare and write in one atomic step, and
     /// wait for that write as it does for a `put`. A driver that wraps another one must forward this call.
-    async fn confirm(&self, _name: Name, _prefix: &[u8]) -> Result<bool, DriverError> {
+    async fn confirm(&self, _name: Name, _prefix: &[u8]) -> Result<bool, StorageError> {
         Ok(true)
     }
 
     /// Like `list`, but only for finding the names to delete. It may return absent names, and omit the late puts of the last
     /// [`LISTING_AGE_MAX`].
-    async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         self.list(listing).await
     }
 
@@ -206,7 +195,7 @@ pub trait Driver: Send + Sync + 'static {
     }
 
     /// Returns a byte range of a retained entry, truncated at its end, or `None` if the entry is absent.
-    async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, DriverError> {
+    async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, StorageError> {
         Ok(self.get(Name::Entry(key)).await?.map(|entry| entry_range(entry, range)))
     }
 
@@ -216,7 +205,7 @@ pub trait Driver: Send + Sync + 'static {
     }
 
     /// Like `get`, but discards a value that is larger than `bytes_max`. This bounds the memory that read-ahead uses.
-    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
+    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, StorageError> {
         Ok(small(self.get(name).await?, bytes_max))
     }
 

@@ -5,7 +5,7 @@ use std::{ops::Range, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
-use crate::{BlobError, Key, Value};
+use crate::{Key, StorageError, Value};
 
 /// A put of at least this size does not wait for the put budget, and does not count against it.
 pub const LARGE_PUT_BYTES: usize = 4 << 20;
@@ -69,7 +69,7 @@ pub struct Staged {
 /// A writer of staged bytes. Its gate is never [`Admission::Unlimited`].
 pub trait StagingWriter: WriteGate {
     /// Stages a value: in the bundle if [`WriteGate::begin`] was called, and otherwise in a blob of its own.
-    fn stage(&self, value: Value) -> BoxFuture<'static, Result<Staged, BlobError>>;
+    fn stage(&self, value: Value) -> BoxFuture<'static, Result<Staged, StorageError>>;
 }
 
 /// Passes bytes to other brokers through a store (`docs/adr/0074`).
@@ -81,7 +81,8 @@ pub trait Staging: Send + Sync + 'static {
     /// Requests that the next bundle of staged bytes is stored just within `time`, when their reader needs them.
     fn align_next_bundle(&self, time: Duration);
     /// Reads staged bytes. Returns None if they have been deleted.
-    fn read<'a>(&'a self, location: &'a StagedLocation) -> BoxFuture<'a, Result<Option<Bytes>, BlobError>>;
+    fn read<'a>(&'a self, location: &'a StagedLocation)
+    -> BoxFuture<'a, Result<Option<Bytes>, StorageError>>;
 }
 
 /// The totals of a broker's requests that hold their clients back (`docs/adr/0096`).

@@ -333,7 +333,7 @@ mod tests {
             Err(IndexError::TooNew)
         );
         let id = SegmentId::sealed(Slot(7));
-        let message = crate::SegmentError::of_index(id, "its index", &IndexError::TooNew).to_string();
+        let message = crate::StorageError::of_index(id, "its index", &IndexError::TooNew).to_string();
         assert!(
             message.contains(klamm_model::NEWER_RELEASE_PHRASE) && !message.contains("damaged"),
             "{message}"

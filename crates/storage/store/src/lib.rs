@@ -20,8 +20,8 @@ mod carrier;
 mod chain;
 mod driver;
 pub mod entry;
+mod error;
 mod extent_list;
-mod fault;
 mod gate;
 mod head;
 pub mod index;
@@ -43,21 +43,21 @@ mod usage;
 pub use acquire::{AcquireError, Claim, Ownership, acquire, acquire_checked};
 pub use backend::{Backend, ConnectError};
 pub use batch_time::BatchTime;
-pub use blobs::{BlobError, BlobInfo, Blobs};
+pub use blobs::{BlobInfo, Blobs};
 pub use carrier::Carrier;
 pub use driver::{
-    Driver, DriverError, LISTING_AGE_MAX, Listing, Name, PutError, Small, Value, Written, entry_range,
-    flatten, slice, small, value_bytes,
+    Driver, LISTING_AGE_MAX, Listing, Name, PutError, Small, Value, Written, entry_range, flatten, slice,
+    small, value_bytes,
 };
 pub use entry::{Entry, EntryHash, EntryKind, Header, Key, Nonce};
+pub use error::{Fault, Item, StorageError};
 pub use extent_list::{ExtentIter, ExtentList};
-pub use fault::Fault;
 pub use gate::{
     Admission, Bundled, HeldCounts, LARGE_PUT_BYTES, Staged, StagedLocation, Staging, StagingWriter,
     WriteGate,
 };
 pub use head::Head;
-pub use journal::{AppendError, Journal, ReadError, Tail, TrimError};
+pub use journal::{AppendError, Journal, Tail};
 pub use lifetimes::{Lifetime, Lifetimes, PartGroups};
 pub use manifest::{ManifestEntry, ManifestStream};
 pub use merge::{BatchCheck, Merge, MergeKind, MergeSink, Rewrite};
@@ -66,10 +66,10 @@ pub use pressure::SpacePressure;
 pub use read_only::{JournalSource, ReadOnlyDriver};
 pub use replication::Replication;
 pub use segments::{
-    BatchAt, CompressedSegment, Extent, Keep, KeepOf, Place, SegmentError, SegmentId, SegmentInfo, Segments,
-    StorageCheck, Tiering, extents,
+    BatchAt, CompressedSegment, Extent, Keep, KeepOf, Place, SegmentId, SegmentInfo, Segments, StorageCheck,
+    Tiering, extents,
 };
-pub use snapshots::{SnapshotError, Snapshots};
+pub use snapshots::Snapshots;
 pub use usage::{Count, Request, Usage};
 
 use std::sync::Arc;

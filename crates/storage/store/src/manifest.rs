@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 
-use crate::SegmentError;
+use crate::StorageError;
 
 /// A key-value pair of the manifest, whose value is encoded lazily.
 pub trait ManifestEntry: Send + Sync {
@@ -38,4 +38,4 @@ impl ManifestEntry for (Bytes, Bytes) {
 }
 
 /// A stream of a manifest's key-value pairs, in order and in batches.
-pub type ManifestStream<'a> = BoxStream<'a, Result<Vec<(Bytes, Bytes)>, SegmentError>>;
+pub type ManifestStream<'a> = BoxStream<'a, Result<Vec<(Bytes, Bytes)>, StorageError>>;

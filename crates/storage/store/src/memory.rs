@@ -14,9 +14,9 @@ use klamm_model::{PartitionId, ShardId, Slot};
 use parking_lot::Mutex;
 
 use crate::{
-    BatchAt, Carrier, CompressedSegment, Driver, DriverError, Extent, Listing, Merge, MergeKind, MergeSink,
-    Name, Pace, PutError, SegmentError, SegmentId, SegmentInfo, Segments, ShardStore, SnapshotError,
-    Snapshots, SpacePressure, Value, Written,
+    BatchAt, Carrier, CompressedSegment, Driver, Extent, Item, Listing, Merge, MergeKind, MergeSink, Name,
+    Pace, PutError, SegmentId, SegmentInfo, Segments, ShardStore, Snapshots, SpacePressure, StorageError,
+    Value, Written,
     entry::HEADER_BYTES,
     segments::{Place, extents},
     slice, value_bytes,
@@ -115,11 +115,11 @@ impl Driver for MemoryStore {
         Ok(())
     }
 
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+    async fn get(&self, name: Name) -> Result<Option<Value>, StorageError> {
         Ok(self.state.lock().values.get(&name).cloned())
     }
 
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         let state = self.state.lock();
         let is_selected = |name: &&Name| match (listing, name) {
             (Listing::Heads, Name::Head(_)) => true,
@@ -130,7 +130,7 @@ impl Driver for MemoryStore {
         Ok(state.values.keys().filter(is_selected).copied().collect())
     }
 
-    async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
+    async fn delete(&self, names: &[Name]) -> Result<(), StorageError> {
         let mut state = self.state.lock();
         for name in names {
             if let Some(value) = state.values.remove(name) {
@@ -161,7 +161,7 @@ impl Segments for MemoryStore {
         u64::MAX
     }
 
-    async fn roll(&self, at: Slot) -> Result<(), SegmentError> {
+    async fn roll(&self, at: Slot) -> Result<(), StorageError> {
         let mut state = self.state.lock();
         if state.files.is_empty() {
             state.files.push(Slot(0));
@@ -181,11 +181,11 @@ impl Segments for MemoryStore {
         &self,
         slots: Range<Slot>,
         batches: Vec<(PartitionId, BatchAt)>,
-    ) -> Result<SegmentInfo, SegmentError> {
+    ) -> Result<SegmentInfo, StorageError> {
         let mut state = self.state.lock();
         if !state.unsealed().contains(&slots) {
             let what = format!("{slots:?} are not the slots of a complete, unsealed file");
-            return Err(SegmentError::Io(what));
+            return Err(StorageError::no_response(what));
         }
         let id = SegmentId::sealed(slots.start);
         let (mut placed, mut bytes) = (Vec::new(), Vec::new());
@@ -205,26 +205,26 @@ impl Segments for MemoryStore {
         Ok(info)
     }
 
-    async fn list_except(&self, skipped: &[SegmentId]) -> Result<Vec<CompressedSegment>, SegmentError> {
+    async fn list_except(&self, skipped: &[SegmentId]) -> Result<Vec<CompressedSegment>, StorageError> {
         let state = self.state.lock();
         let current = state.segments.values().filter(|segment| !state.is_replaced(&segment.info));
         let listed = current.filter(|segment| skipped.binary_search(&segment.info.id).is_err());
         Ok(listed.map(|segment| CompressedSegment::new(&segment.info)).collect())
     }
 
-    async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentError> {
+    async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, StorageError> {
         let state = self.state.lock();
-        let segment = state.segments.get(&id).ok_or(SegmentError::Gone(id))?;
+        let segment = state.segments.get(&id).ok_or(StorageError::Absent(Item::Segment(id)))?;
         let first = extent.index_at as usize;
         Ok(segment.batches[first..first + extent.batches as usize].to_vec())
     }
 
-    async fn read(&self, batches: &[BatchAt]) -> Result<Vec<Value>, SegmentError> {
+    async fn read(&self, batches: &[BatchAt]) -> Result<Vec<Value>, StorageError> {
         let state = self.state.lock();
         batches.iter().map(|batch| state.bytes_of(batch)).collect()
     }
 
-    async fn merge(&self, merge: &Merge, _: MergeKind) -> Result<Option<SegmentInfo>, SegmentError> {
+    async fn merge(&self, merge: &Merge, _: MergeKind) -> Result<Option<SegmentInfo>, StorageError> {
         let inputs = self.state.lock().resolve_merge_inputs(merge)?;
         let mut sink = MergeBuffer { id: merge.output()?, batches: Vec::new(), bytes: Vec::new() };
         merge.copy(self, &inputs, &mut sink).await?;
@@ -249,7 +249,7 @@ impl Segments for MemoryStore {
         replaced.map(|segment| segment.info.id).collect()
     }
 
-    async fn delete(&self, id: SegmentId) -> Result<(), SegmentError> {
+    async fn delete(&self, id: SegmentId) -> Result<(), StorageError> {
         let mut state = self.state.lock();
         let Some(segment) = state.segments.remove(&id) else { return Ok(()) };
         state.held_bytes -= segment.held_bytes();
@@ -275,7 +275,7 @@ impl MergeSink for MergeBuffer {
         partition: PartitionId,
         batches: &[BatchAt],
         values: Vec<Bytes>,
-    ) -> Result<(), SegmentError> {
+    ) -> Result<(), StorageError> {
         for (batch, value) in batches.iter().zip(values) {
             let place = Place::Segment { id: self.id, position: self.bytes.len() as u64 };
             self.batches.push((partition, BatchAt { place, ..*batch }));
@@ -307,9 +307,13 @@ impl State {
     }
 
     /// Looks up the input segments of a merge, and checks that they may be merged.
-    fn resolve_merge_inputs(&self, merge: &Merge) -> Result<Vec<SegmentInfo>, SegmentError> {
-        let find =
-            |id| self.segments.get(id).map(|segment| segment.info.clone()).ok_or(SegmentError::Gone(*id));
+    fn resolve_merge_inputs(&self, merge: &Merge) -> Result<Vec<SegmentInfo>, StorageError> {
+        let find = |id| {
+            self.segments
+                .get(id)
+                .map(|segment| segment.info.clone())
+                .ok_or(StorageError::Absent(Item::Segment(*id)))
+        };
         let inputs: Vec<_> = merge.inputs.iter().map(find).collect::<Result<_, _>>()?;
         let head = self.values.keys().rev().find_map(|name| match name {
             Name::Head(slot) => Some(*slot),
@@ -324,18 +328,18 @@ impl State {
         ranges.filter(|slots| !self.segments.contains_key(&SegmentId::sealed(slots.start))).collect()
     }
 
-    fn bytes_of(&self, batch: &BatchAt) -> Result<Value, SegmentError> {
+    fn bytes_of(&self, batch: &BatchAt) -> Result<Value, StorageError> {
         match batch.place {
             Place::Journal { key, at } => {
                 let value = self
                     .values
                     .get(&Name::Entry(key))
-                    .ok_or(SegmentError::Gone(SegmentId::sealed(key.slot)))?;
+                    .ok_or(StorageError::Absent(Item::Segment(SegmentId::sealed(key.slot))))?;
                 let bytes = slice(value, HEADER_BYTES + at as usize, batch.bytes as usize);
                 Ok(bytes.expect("an entry holds its batches"))
             }
             Place::Segment { id, position } => {
-                let segment = self.segments.get(&id).ok_or(SegmentError::Gone(id))?;
+                let segment = self.segments.get(&id).ok_or(StorageError::Absent(Item::Segment(id)))?;
                 Ok(segment.bytes[position as usize].clone())
             }
         }
@@ -344,21 +348,21 @@ impl State {
 
 #[async_trait]
 impl Snapshots for MemoryStore {
-    async fn put(&self, name: &str, bytes: Bytes) -> Result<(), SnapshotError> {
+    async fn put(&self, name: &str, bytes: Bytes) -> Result<(), StorageError> {
         self.state.lock().chunks.insert(name.to_owned(), bytes);
         Ok(())
     }
 
-    async fn get(&self, name: &str) -> Result<Bytes, SnapshotError> {
+    async fn get(&self, name: &str) -> Result<Bytes, StorageError> {
         let chunk = self.state.lock().chunks.get(name).cloned();
-        chunk.ok_or_else(|| SnapshotError::Missing(name.to_owned()))
+        chunk.ok_or_else(|| StorageError::Absent(Item::Chunk(name.to_owned())))
     }
 
-    async fn list(&self) -> Result<Vec<String>, SnapshotError> {
+    async fn list(&self) -> Result<Vec<String>, StorageError> {
         Ok(self.state.lock().chunks.keys().cloned().collect())
     }
 
-    async fn delete(&self, name: &str) -> Result<(), SnapshotError> {
+    async fn delete(&self, name: &str) -> Result<(), StorageError> {
         self.state.lock().chunks.remove(name);
         Ok(())
     }

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_model::{Offset, PartitionId, Slot};
 
-use crate::{BatchAt, BatchTime, Extent, SegmentError, SegmentId, SegmentInfo, Segments, flatten};
+use crate::{BatchAt, BatchTime, Extent, Item, SegmentId, SegmentInfo, Segments, StorageError, flatten};
 
 /// The approximate number of bytes that a merge reads, checks and writes at a time.
 const COPY_CHUNK_BYTES: u64 = 256 << 10;
@@ -22,7 +22,7 @@ pub trait Rewrite: Send + Sync {
     ///
     /// # Errors
     /// Returns the reason if the batch can't be decoded.
-    fn rewrite(&self, batch: &BatchAt, bytes: &Bytes) -> Result<Option<Bytes>, String>;
+    fn rewrite(&self, batch: &BatchAt, bytes: &Bytes) -> Result<Option<Bytes>, Box<dyn std::error::Error>>;
     /// Returns true if a rewritten batch has no records left, so that the merge may drop it.
     fn is_empty(&self, bytes: &Bytes) -> bool;
     /// Returns the time to store in the index for a batch with these bytes.
@@ -60,7 +60,7 @@ pub trait MergeSink: Send {
         partition: PartitionId,
         batches: &[BatchAt],
         values: Vec<Bytes>,
-    ) -> Result<(), SegmentError>;
+    ) -> Result<(), StorageError>;
 }
 
 /// The way in which a merge is carried out. A store without a special way treats each kind as `Copy`.
@@ -71,7 +71,7 @@ pub enum MergeKind {
     /// Produces a multipart segment (`docs/adr/0036`): one new index over the inputs' existing blobs. A blob is rewritten only if it
     /// contains batches that are no longer needed.
     Combine,
-    /// Only sorts a segment by partition (`docs/adr/0071`). It is not urgent, so it runs slowly, and fails with [`SegmentError::Full`] as
+    /// Only sorts a segment by partition (`docs/adr/0071`). It is not urgent, so it runs slowly, and fails with [`StorageError::Full`] as
     /// soon as the disk is short of space.
     Reorder,
 }
@@ -79,20 +79,20 @@ pub enum MergeKind {
 impl Merge {
     /// Returns the id of the merged segment. An input of generation `u32::MAX` is reported as damaged: generations increase by one, so no
     /// real merge reaches it.
-    pub fn output(&self) -> Result<SegmentId, SegmentError> {
+    pub fn output(&self) -> Result<SegmentId, StorageError> {
         let first = self.inputs.first().expect("a merge has inputs").first;
         let newest = *self.inputs.iter().max_by_key(|id| id.generation).expect("a merge has inputs");
         match newest.generation.checked_add(1) {
             Some(generation) => Ok(SegmentId { first, generation }),
             None => {
                 let what = format!("its generation, {}, is impossibly high", newest.generation);
-                Err(SegmentError::Damaged { id: newest, what })
+                Err(StorageError::Damaged(Item::Segment(newest), what))
             }
         }
     }
 
     /// Checks that all inputs end at or before `head`, the journal's first slot. Panics if the inputs are out of order or overlap.
-    pub fn check_inputs(&self, inputs: &[SegmentInfo], head: Slot) -> Result<(), SegmentError> {
+    pub fn check_inputs(&self, inputs: &[SegmentInfo], head: Slot) -> Result<(), StorageError> {
         assert!(
             inputs.windows(2).all(|pair| pair[0].slots.end <= pair[1].slots.start),
             "inputs are in order"
@@ -101,7 +101,7 @@ impl Merge {
             None => Ok(()),
             Some(info) => {
                 let what = format!("segment {} holds slots that the journal, from {head} on, needs", info.id);
-                Err(SegmentError::Io(what))
+                Err(StorageError::no_response(what))
             }
         }
     }
@@ -134,7 +134,7 @@ impl Merge {
         store: &dyn Segments,
         inputs: &[SegmentInfo],
         sink: &mut dyn MergeSink,
-    ) -> Result<(), SegmentError> {
+    ) -> Result<(), StorageError> {
         let mut previous: Option<(PartitionId, Offset)> = None;
         for (id, extent) in self.extents(inputs) {
             let mut batches = store.index(id, &extent).await?;
@@ -159,8 +159,8 @@ impl Merge {
         extent: &Extent,
         batches: &[BatchAt],
         earlier: Option<Offset>,
-    ) -> Result<(), SegmentError> {
-        let damaged = |what: String| Err(SegmentError::Damaged { id, what });
+    ) -> Result<(), StorageError> {
+        let damaged = |what: String| Err(StorageError::Damaged(Item::Segment(id), what));
         let (partition, offsets) = (extent.partition, (extent.base_offset, extent.last_offset));
         if earlier >= Some(offsets.0) {
             return damaged(format!(
@@ -187,8 +187,8 @@ impl Merge {
         batches: &[BatchAt],
         ends: [Offset; 2],
         sink: &mut dyn MergeSink,
-    ) -> Result<bool, SegmentError> {
-        let damaged = |what: String| SegmentError::Damaged { id, what };
+    ) -> Result<bool, StorageError> {
+        let damaged = |what: String| StorageError::Damaged(Item::Segment(id), what);
         let rewrite = self.rewrite.get(&partition);
         let (mut rest, mut is_changed) = (batches, false);
         while !rest.is_empty() {
@@ -254,7 +254,7 @@ mod tests {
         assert_eq!(output(&[u32::MAX - 1]), Ok(SegmentId { first: Slot(0), generation: u32::MAX }));
         let refused = output(&[0, u32::MAX, 1]);
         assert!(
-            matches!(&refused, Err(SegmentError::Damaged { id, .. }) if id.first == Slot(1)),
+            matches!(&refused, Err(StorageError::Damaged(Item::Segment(id), _)) if id.first == Slot(1)),
             "{refused:?}"
         );
     }

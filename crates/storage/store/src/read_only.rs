@@ -7,7 +7,7 @@ use bytes::Bytes;
 use klamm_model::{ShardId, Slot};
 
 use crate::{
-    Backend, Driver, DriverError, Key, Listing, Name, PutError, Small, SpacePressure, Value, WriteGate,
+    Backend, Driver, Key, Listing, Name, PutError, Small, SpacePressure, StorageError, Value, WriteGate,
     Written,
 };
 
@@ -37,7 +37,7 @@ impl ReadOnlyDriver {
 #[deny(clippy::missing_trait_methods)]
 #[async_trait]
 impl Driver for ReadOnlyDriver {
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+    async fn get(&self, name: Name) -> Result<Option<Value>, StorageError> {
         let driver = self.inner();
         // An entry that the local replica has applied is committed. Unlike `get`, this needs no request to the Raft leader.
         if matches!((&self.0, name), (JournalSource::Raft(..), Name::Entry(_)))
@@ -48,7 +48,7 @@ impl Driver for ReadOnlyDriver {
         driver.get(name).await
     }
 
-    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
+    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, StorageError> {
         self.inner().get_small(name, bytes_max).await
     }
 
@@ -56,15 +56,15 @@ impl Driver for ReadOnlyDriver {
         self.inner().gets_ahead()
     }
 
-    async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, DriverError> {
+    async fn get_entry_range(&self, key: Key, range: Range<u64>) -> Result<Option<Bytes>, StorageError> {
         self.inner().get_entry_range(key, range).await
     }
 
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         self.inner().list(listing).await
     }
 
-    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
+    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, StorageError> {
         self.inner().confirm(name, prefix).await
     }
 
@@ -86,12 +86,12 @@ impl Driver for ReadOnlyDriver {
         None
     }
 
-    async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list_for_trim(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         self.list(listing).await
     }
 
-    async fn delete(&self, _: &[Name]) -> Result<(), DriverError> {
-        Err(DriverError(READ_ONLY_MESSAGE.to_owned()))
+    async fn delete(&self, _: &[Name]) -> Result<(), StorageError> {
+        Err(StorageError::Unavailable(READ_ONLY_MESSAGE.to_owned()))
     }
 
     fn forget_below(&self, slot: Slot) {

@@ -19,12 +19,12 @@ use futures_util::{TryStreamExt as _, future::BoxFuture};
 use klamm_model::{Epoch, Offset, PartitionId, Slot};
 
 use crate::{
-    BatchCheck, BatchTime, ExtentList, Fault, Key, ManifestEntry, ManifestStream, Merge, MergeKind,
-    SpacePressure, Value, index::IndexError,
+    BatchCheck, BatchTime, ExtentList, Key, ManifestEntry, ManifestStream, Merge, MergeKind, SpacePressure,
+    StorageError, Value,
 };
 
 /// The id of a segment within its shard. An id is never reused for different bytes. A reader that holds a location in a replaced segment
-/// gets `SegmentError::Gone`, and looks the batch up again.
+/// gets `StorageError::Absent`, and looks the batch up again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct SegmentId {
     /// The segment's first slot.
@@ -145,58 +145,6 @@ impl CompressedSegment {
     }
 }
 
-/// The reason why a segment could not be written or read.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum SegmentError {
-    /// A later release wrote the segment. It is intact, so nothing may repair or delete it.
-    #[error("segment {id} can't be read: {what}")]
-    TooNew {
-        /// The segment.
-        id: SegmentId,
-        /// The part that can't be read.
-        what: String,
-    },
-    /// The stored bytes are corrupt.
-    #[error("segment {id} is damaged: {what}")]
-    Damaged {
-        /// The segment.
-        id: SegmentId,
-        /// A description of the problem.
-        what: String,
-    },
-    /// The segment has been deleted.
-    #[error("segment {0} is gone")]
-    Gone(SegmentId),
-    /// The store is out of space. The operation had no effect.
-    #[error("there is no space: {0}")]
-    Full(String),
-    /// The store failed to perform the operation.
-    #[error("the store did not respond: {0}")]
-    Io(String),
-}
-
-impl SegmentError {
-    /// Returns the error for an index that can't be decoded. `part` names the index, or the part of it.
-    pub fn of_index(id: SegmentId, part: &str, error: &IndexError) -> Self {
-        let what = format!("{part}: {error}");
-        match error {
-            IndexError::TooNew => Self::TooNew { id, what },
-            IndexError::Damaged(_) => Self::Damaged { id, what },
-        }
-    }
-
-    /// Classifies the error.
-    pub fn fault(&self) -> Fault {
-        match self {
-            Self::TooNew { .. } => Fault::TooNew,
-            Self::Damaged { .. } => Fault::Damaged,
-            Self::Gone(_) => Fault::Absent,
-            Self::Full(_) => Fault::Full,
-            Self::Io(_) => Fault::Unavailable,
-        }
-    }
-}
-
 /// The retention limits of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Keep {
@@ -244,7 +192,7 @@ pub trait Segments: Send + Sync + 'static {
         epoch: Epoch,
         head: Slot,
         mut manifest: ManifestStream<'_>,
-    ) -> Result<(), SegmentError> {
+    ) -> Result<(), StorageError> {
         let _ = (epoch, head);
         while manifest.try_next().await?.is_some() {}
         Ok(())
@@ -257,7 +205,7 @@ pub trait Segments: Send + Sync + 'static {
         head: Slot,
         removed: &[RangeInclusive<Bytes>],
         added: Vec<(Bytes, Bytes)>,
-    ) -> Result<bool, SegmentError> {
+    ) -> Result<bool, StorageError> {
         let _ = (head, removed, added);
         Ok(false)
     }
@@ -272,24 +220,24 @@ pub trait Segments: Send + Sync + 'static {
     }
     /// Compares the segments that the shard refers to with the contents of the store. It ignores the `dead` segments (sorted), which have no
     /// live records and may already be deleted.
-    async fn check(&self, dead: &[SegmentId]) -> Result<StorageCheck, SegmentError> {
+    async fn check(&self, dead: &[SegmentId]) -> Result<StorageCheck, StorageError> {
         let _ = dead;
         let segments = self.list_except(&[]).await?;
         let bytes = segments.iter().map(|info| info.bytes).sum();
         Ok(StorageCheck { segments: segments.len(), bytes, ..StorageCheck::default() })
     }
     /// Deletes the orphaned data that earlier owners left unfinished. Call it after a checkpoint of this owner has become the head.
-    async fn sweep(&self) -> Result<(), SegmentError> {
+    async fn sweep(&self) -> Result<(), StorageError> {
         Ok(())
     }
     /// If the store is tiered, copies segments to the far store, and removes those past their local retention from the near store.
-    async fn tier(&self, tiering: Tiering<'_>) -> Result<(), SegmentError> {
+    async fn tier(&self, tiering: Tiering<'_>) -> Result<(), StorageError> {
         let _ = tiering;
         Ok(())
     }
     /// Replaces a damaged segment with another replica of it, if the store has several, and returns true if it did. Of a multipart segment,
     /// it replaces only the index, and the part that holds `batch`.
-    async fn heal(&self, id: SegmentId, batch: Option<&BatchAt>) -> Result<bool, SegmentError> {
+    async fn heal(&self, id: SegmentId, batch: Option<&BatchAt>) -> Result<bool, StorageError> {
         let _ = (id, batch);
         Ok(false)
     }
@@ -313,8 +261,8 @@ pub trait Segments: Send + Sync + 'static {
     /// remainder is for takeovers and checkpoints, without which the shard can't make progress.
     fn room_owed(&self) -> u64;
     /// Starts a new journal file for the entries from slot `at` on. No lower slot may be put after this call, and no higher one before it.
-    /// On [`SegmentError::Full`], the active file stays in use, and the caller should retry later.
-    async fn roll(&self, at: Slot) -> Result<(), SegmentError>;
+    /// On [`StorageError::Full`], the active file stays in use, and the caller should retry later.
+    async fn roll(&self, at: Slot) -> Result<(), StorageError>;
     /// Returns the slot ranges of the complete files that are not sealed yet, in order. The active file is not included.
     fn unsealed(&self) -> Vec<Range<Slot>>;
     /// Seals the file with these slots, all of which must be durable. `batches` lists all batches of the chain in that file, sorted by
@@ -323,19 +271,19 @@ pub trait Segments: Send + Sync + 'static {
         &self,
         slots: Range<Slot>,
         batches: Vec<(PartitionId, BatchAt)>,
-    ) -> Result<SegmentInfo, SegmentError>;
+    ) -> Result<SegmentInfo, StorageError>;
     /// Lists the segments, sorted by id, except the `skipped` ones (sorted) and those that a merge has replaced, so no two share a slot. The
     /// list stays valid until the next merge or deletion is requested: an earlier one whose caller stopped waiting has either completed or
     /// never will.
-    async fn list_except(&self, skipped: &[SegmentId]) -> Result<Vec<CompressedSegment>, SegmentError>;
+    async fn list_except(&self, skipped: &[SegmentId]) -> Result<Vec<CompressedSegment>, StorageError>;
     /// Lists all segments with their extents decoded, which takes far more memory.
-    async fn list(&self) -> Result<Vec<SegmentInfo>, SegmentError> {
+    async fn list(&self) -> Result<Vec<SegmentInfo>, StorageError> {
         Ok(self.list_except(&[]).await?.iter().map(CompressedSegment::decompress).collect())
     }
     /// Returns the batches of an extent, sorted by offset, each at a `Place::Segment`.
-    async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentError>;
+    async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, StorageError>;
     /// Reads the bytes of batches, and returns them in the given order. Adjacent batches are read together where that is faster.
-    async fn read(&self, batches: &[BatchAt]) -> Result<Vec<Value>, SegmentError>;
+    async fn read(&self, batches: &[BatchAt]) -> Result<Vec<Value>, StorageError>;
     /// Returns true if batches are stored in write order, with partitions interleaved. A fetch then passes the batches of all its
     /// partitions to one [`Segments::read`]. Otherwise it makes one call for each partition, several at a time.
     fn is_interleaved(&self) -> bool {
@@ -364,7 +312,7 @@ pub trait Segments: Send + Sync + 'static {
     }
     /// Returns the first segment within `slots` that is still in write order, and that [`MergeKind::Reorder`] can sort now. Returns `None`
     /// while the disk lacks the space, and for a store that sorts its segments by itself.
-    async fn next_unsorted(&self, slots: Range<Slot>) -> Result<Option<SegmentInfo>, SegmentError> {
+    async fn next_unsorted(&self, slots: Range<Slot>) -> Result<Option<SegmentInfo>, StorageError> {
         let _ = slots;
         Ok(None)
     }
@@ -376,11 +324,11 @@ pub trait Segments: Send + Sync + 'static {
     /// slots. The new segment is durable when this returns, and the inputs stay readable until they are deleted. If no batch is needed,
     /// nothing is written and the result is `None`. A crash during the merge leaves only the inputs. A crash after it leaves the merged
     /// segment. A store with replicas repairs a damaged input.
-    async fn merge(&self, merge: &Merge, kind: MergeKind) -> Result<Option<SegmentInfo>, SegmentError>;
+    async fn merge(&self, merge: &Merge, kind: MergeKind) -> Result<Option<SegmentInfo>, StorageError>;
     /// Returns the segments that merges have replaced. The caller deletes them once no reader is directed to them.
     fn replaced(&self) -> Vec<SegmentId>;
     /// Deletes a segment. The journal must no longer need any of its slots.
-    async fn delete(&self, id: SegmentId) -> Result<(), SegmentError>;
+    async fn delete(&self, id: SegmentId) -> Result<(), StorageError>;
 }
 
 impl BatchAt {

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use futures_util::future::join_all;
 
-use crate::{Driver, DriverError, Header, Name};
+use crate::{Driver, Header, Name, StorageError};
 
 /// The headers of entries that were read but are not known to be durable, in slot order.
 #[derive(Default)]
@@ -28,7 +28,7 @@ impl UnconfirmedHeaders {
     }
 
     /// Makes sure that all listed entries are durable. Returns false if the store has lost one since it was read.
-    pub(crate) async fn confirm(&self, driver: &(impl Driver + ?Sized)) -> Result<bool, DriverError> {
+    pub(crate) async fn confirm(&self, driver: &(impl Driver + ?Sized)) -> Result<bool, StorageError> {
         // Run every call to completion, so that a caching driver evicts all lost entries.
         let calls: Vec<_> = self.0.iter().map(|header| confirm(driver, header)).collect();
         let mut all_confirmed = true;
@@ -40,6 +40,6 @@ impl UnconfirmedHeaders {
 }
 
 /// Makes sure that the entry with this header is durable. Returns false if the store does not have it.
-pub(crate) async fn confirm(driver: &(impl Driver + ?Sized), header: &Header) -> Result<bool, DriverError> {
+pub(crate) async fn confirm(driver: &(impl Driver + ?Sized), header: &Header) -> Result<bool, StorageError> {
     driver.confirm(Name::Entry(header.key), &header.encode()).await
 }

@@ -127,20 +127,15 @@ impl ClusterClient {
         partition.map(|partition| partition.leader).filter(|leader| *leader >= 0).unwrap_or(known.controller)
     }
 
-    /// Returns the controller's status, combined with every broker's group count and capabilities. This also connects to each broker and
+    /// Returns the controller's status, combined with every broker's group count. This also connects to each broker and
     /// confirms that it serves the backup API.
     pub(crate) async fn status(&self) -> Result<Status> {
         let (status, _) = self.call(self.controller(), &Probe {}, Bytes::new()).await?;
         let statuses = self.call_each(&status.brokers, &Probe {}).await?;
-        let knows_share_groups = statuses.iter().all(|broker| broker.knows_share_groups);
-        let knows_registry = statuses.iter().all(|broker| broker.knows_registry);
-        Ok(Status {
-            groups: statuses.iter().map(|broker| broker.groups).sum(),
-            knows_share_groups,
-            knows_registry,
-            knows_closed_topics: statuses.iter().all(|broker| broker.knows_closed_topics),
-            ..status
-        })
+        if !statuses.iter().all(|broker| broker.knows_closed_topics) {
+            return Err(Error::BrokerTooOld);
+        }
+        Ok(Status { groups: statuses.iter().map(|broker| broker.groups).sum(), ..status })
     }
 }
 

@@ -17,12 +17,9 @@ pub enum Error {
         "broker {0} does not serve backups: it runs an older Klamm, or Apache Kafka; upgrade all brokers first"
     )]
     Unsupported(i32),
-    /// A broker is too old for the named contents of the backup, and would drop them.
-    #[error("the backup has {0}, which a broker does not know; upgrade all brokers first")]
-    BrokerTooOld(&'static str),
-    /// A broker is too old to restore single topics: it would serve a topic that is only partly restored.
-    #[error("a broker can't restore single topics; upgrade all brokers first")]
-    TopicRestoreUnsupported,
+    /// A broker is older than the previous release, and could leave parts of a backup out.
+    #[error("a broker is too old for this command; upgrade all brokers first")]
+    BrokerTooOld,
     /// The selection of topics to restore names a topic twice, or has too many topics.
     #[error("{0}")]
     InvalidSelection(String),

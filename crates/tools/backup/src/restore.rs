@@ -95,12 +95,6 @@ pub async fn restore(
         has_registry: manifest.registry.is_some(),
     };
     let status = cluster.retry(async || cluster.status().await).await?;
-    if manifest.has_share_groups_or_group_configs() && !status.knows_share_groups {
-        return Err(Error::BrokerTooOld("share groups or configurations of groups"));
-    }
-    if begin.has_registry && !status.knows_registry {
-        return Err(Error::BrokerTooOld("a schema registry"));
-    }
     cluster.call_controller(&begin, Bytes::new()).await?;
     let is_resumed = !status.restoring.is_empty();
     if !is_resumed && status.groups > 0 {

@@ -4,7 +4,7 @@ use std::{io, path::PathBuf, sync::Arc};
 
 use klamm_api::iceberg::ExportState;
 use klamm_iceberg_format::{FormatError, Incompatible, SchemaName, Warning};
-use klamm_store::{BlobError, ConnectError, PutError};
+use klamm_store::{ConnectError, PutError, StorageError};
 
 use crate::outside::PublishError;
 
@@ -25,7 +25,7 @@ pub(crate) enum Error {
     #[error("the disk of {0} is nearly full, and has no space for the key index")]
     NoIndexSpace(PathBuf),
     #[error("the table's store failed: {0}")]
-    Store(#[from] BlobError),
+    Store(#[from] StorageError),
     #[error("the commit to the table's store failed: {0}")]
     Commit(#[from] PutError),
     #[error("another broker has taken the table over")]

@@ -28,13 +28,13 @@ pub struct Status {
     /// Whether this broker has a store for SQL tables.
     #[prost(bool, tag = "5")]
     pub has_table_store: bool,
-    /// Whether this broker can restore share groups and group configurations.
+    /// This field and the next two are always true. The previous release's command requires them.
     #[prost(bool, tag = "6")]
     pub knows_share_groups: bool,
-    /// Whether this broker can export and restore the schema registry.
+    /// See [`Self::knows_share_groups`].
     #[prost(bool, tag = "7")]
     pub knows_registry: bool,
-    /// Whether this broker can close a single topic to clients while that topic is being restored.
+    /// See [`Self::knows_share_groups`]. A broker that lacks it is refused.
     #[prost(bool, tag = "8")]
     pub knows_closed_topics: bool,
     /// The cluster's id.
@@ -48,7 +48,7 @@ pub struct ExportCatalog {
     /// Whether to include credentials, ACLs and quotas.
     #[prost(bool, tag = "1")]
     pub with_security: bool,
-    /// Whether the caller can back up the schema registry. If not, a cluster that has used the registry rejects the request.
+    /// Always true. A command that lacks it would leave parts of the cluster out, and is refused.
     #[prost(bool, tag = "2")]
     pub knows_registry: bool,
 }
@@ -107,7 +107,7 @@ pub struct Coordinators {
 /// Requests the groups that a broker coordinates.
 #[derive(Clone, PartialEq, Message)]
 pub struct ReadGroups {
-    /// Whether the caller can back up share groups and group configurations. If not, a broker that has any rejects the request.
+    /// Always true. The previous release's brokers require it.
     #[prost(bool, tag = "1")]
     pub knows_share_groups: bool,
 }

@@ -5,8 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use klamm::Env;
 use klamm_apply::{Problem, Resources};
+use klamm_node::Env;
 
 use crate::cli::{CliError, schema::file::SchemaFile};
 

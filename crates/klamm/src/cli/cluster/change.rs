@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use klamm::Env;
 use klamm_client::ErrorCode;
 use klamm_env::Backoff;
+use klamm_node::Env;
 use klamm_store_raft::{ClusterDisk, Operator, OperatorError, ReplicaMoveProgress, Verification};
 use tokio::time::sleep;
 
@@ -427,7 +427,7 @@ async fn find_operator(
     let env = Env::os();
     let config =
         ServeArgs { config, seeds, ..ServeArgs::default() }.load(&*env.disk, std::env::vars_os()).await?;
-    let env = klamm::between_brokers(&env, &config).await.map_err(CliError::failed)?;
+    let env = klamm_node::between_brokers(&env, &config).await.map_err(CliError::failed)?;
     let all = [config.cluster_seeds, config.cluster_brokers].join(",");
     let mut seeds: Vec<_> =
         all.split(',').map(|seed| seed.trim().to_owned()).filter(|seed| !seed.is_empty()).collect();

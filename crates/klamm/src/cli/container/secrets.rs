@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use klamm::config::ConfigError;
 use klamm_env::Disk;
+use klamm_node::config::ConfigError;
 
 use super::find_env_variable;
 

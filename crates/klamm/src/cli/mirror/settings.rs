@@ -11,12 +11,12 @@ use clap::{
     Args,
     builder::{PossibleValuesParser, TypedValueParser as _},
 };
-use klamm::Env;
 use klamm_api::mirror::{AWS_MSK_IAM, Part, Registry, Sasl, Secret, Settings, Source, Tls};
+use klamm_node::Env;
 
 use crate::cli::{
-    CliError, InvalidValue, client_file, remote::addresses, say::print_stderr, text,
-    tls_files::MIRROR_PASSWORDS, units,
+    CliError, InvalidValue, client_file, remote::addresses, say::print_stderr, tls_files::MIRROR_PASSWORDS,
+    units,
 };
 
 /// The environment variable with the password of `--from-user`.

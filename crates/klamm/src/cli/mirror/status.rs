@@ -2,8 +2,8 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
-use klamm::Env;
 use klamm_api::mirror::{MirrorClient, MirrorState, MirrorStatus, TopicState};
+use klamm_node::Env;
 use serde_json::json;
 
 use super::report::{advice_after_stop, command_hint, count, labeled_lines, printable, table};

@@ -9,10 +9,10 @@ use std::{
     time::Duration,
 };
 
-use klamm::Env;
 use klamm_client::{Client, Error, Origin, Producer, Record, Summary, Topic};
 use klamm_copy::{Choices, Guard};
 use klamm_env::OpenMode;
+use klamm_node::Env;
 use klamm_registry_client::RegistryClient;
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _},

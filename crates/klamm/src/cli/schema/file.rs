@@ -6,8 +6,8 @@ use std::{
 };
 
 use clap::{Args, builder::NonEmptyStringValueParser};
-use klamm::Env;
 use klamm_env::OpenMode;
+use klamm_node::Env;
 use klamm_registry_client::{Definition, Reference};
 use klamm_schema::SchemaType;
 

@@ -8,7 +8,7 @@ use std::{
 };
 
 use clap::Args;
-use klamm::Env;
+use klamm_node::Env;
 use klamm_registry_client::{Import, ImportProgress, ImportScope, Importer, RegistryClient, Report};
 use serde_json::json;
 

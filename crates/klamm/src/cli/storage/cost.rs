@@ -8,7 +8,7 @@ use std::{
 };
 
 use clap::Args;
-use klamm::{
+use klamm_node::{
     Config, Env,
     config::Kind,
     storage::{

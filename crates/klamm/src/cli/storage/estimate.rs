@@ -1,6 +1,6 @@
 //! `klamm storage cost --cluster`: prints the monthly cost estimate of a running cluster.
 
-use klamm::storage::estimate_cost;
+use klamm_node::storage::estimate_cost;
 use serde_json::json;
 
 use crate::cli::{

@@ -1,8 +1,8 @@
 //! `klamm team cap` and `klamm team list`.
 
 use clap::{ArgGroup, Args};
-use klamm::config::Kind;
 use klamm_api::access::{AccessClient, Team};
+use klamm_node::config::Kind;
 use serde_json::{Value, json};
 
 use crate::cli::{

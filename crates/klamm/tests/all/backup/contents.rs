@@ -2,7 +2,7 @@
 
 use std::{fs, os::unix::fs::PermissionsExt as _, time::Duration};
 
-use klamm::{
+use klamm_node::{
     client::{At, Origin, Producer, ProducerOptions, Record},
     protocol::{
         OffsetCommitRequest, OffsetFetchRequest,

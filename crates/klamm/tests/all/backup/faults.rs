@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use klamm::protocol::OffsetFetchRequest;
+use klamm_node::protocol::OffsetFetchRequest;
 use klamm_testing::{Broker, Process, command, free_address, watch};
 
 use super::{BackupFixture, assert_noted, assert_same, fails, in_memory, json, send_request};

@@ -6,7 +6,7 @@ use std::{
     thread,
 };
 
-use klamm::protocol::{
+use klamm_node::protocol::{
     ApiKey, ApiVersionsResponse, Decoder, MetadataResponse, api_versions::ApiVersion, decode_request_header,
     encode_response_frame, metadata::MetadataResponseBroker,
 };

@@ -47,13 +47,12 @@ fn refuses_earlier_commands(broker: &Broker) -> bool {
     const EXPORT_CATALOG: &[u8] = b"\0\0\0\x10KL\0\0\0\0\0\x01\0\0\0\x02\0\0\0\0";
     let mut stream = TcpStream::connect(&broker.address).unwrap();
     stream.write_all(EXPORT_CATALOG).unwrap();
-    String::from_utf8_lossy(&read_frame(&mut stream).unwrap()).contains("would leave out")
+    String::from_utf8_lossy(&read_frame(&mut stream).unwrap()).contains("too old for a whole backup")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn schemas_keep_their_ids_in_three_brokers() {
     let (fixture, source) = (BackupFixture::new(), in_memory());
-    assert!(!refuses_earlier_commands(&source));
     let (order, gone) = fill(&source).await;
     assert!(refuses_earlier_commands(&source));
     source.run("klamm topic create orders -p 1 -c klamm.value.schema.validation=payload");

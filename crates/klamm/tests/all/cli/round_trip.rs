@@ -150,7 +150,7 @@ impl Fixture {
                     .as_array()
                     .unwrap()
                     .iter()
-                    .map(|record| json::read(record).unwrap().0)
+                    .map(|record| json::parse(record.to_string().as_bytes()).unwrap().0)
                     .collect()
             }
             Interface::Grpc => {

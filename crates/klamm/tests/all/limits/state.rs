@@ -2,7 +2,7 @@
 
 use std::{io::Write as _, net::TcpStream};
 
-use klamm::protocol::{
+use klamm_node::protocol::{
     CreateTopicsRequest, ErrorCode, FetchRequest, InitProducerIdRequest, JoinGroupRequest,
     OffsetCommitRequest, ProduceRequest,
     create_topics::CreatableTopic,

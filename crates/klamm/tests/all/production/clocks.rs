@@ -8,11 +8,11 @@ use std::{
     time::Duration,
 };
 
-use klamm::{
+use klamm_env::{Clock, OsClock};
+use klamm_node::{
     Config, Env, Klamm,
     config::{Flag, Inputs},
 };
-use klamm_env::{Clock, OsClock};
 use klamm_testing::{TempDir, command, eventually, free_address};
 use tokio::{runtime::Runtime, task::JoinHandle};
 

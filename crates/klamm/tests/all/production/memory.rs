@@ -2,7 +2,7 @@
 
 use std::{fs, io::Write as _, net::TcpStream, time::Duration};
 
-use klamm::protocol::{
+use klamm_node::protocol::{
     ProduceRequest, encode_request_frame,
     produce::{PartitionProduceData, TopicProduceData},
 };

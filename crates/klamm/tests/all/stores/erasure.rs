@@ -7,7 +7,7 @@ use std::{
     path::Path,
 };
 
-use klamm::protocol::{
+use klamm_node::protocol::{
     DeleteRecordsRequest,
     delete_records::{DeleteRecordsPartition, DeleteRecordsTopic},
     encode_request_frame,

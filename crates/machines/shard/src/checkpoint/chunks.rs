@@ -9,7 +9,7 @@ use std::{
 use bytes::{BufMut as _, Bytes, BytesMut};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use klamm_model::{Epoch, Slot};
-use klamm_store::{ManifestEntry, SnapshotError, Snapshots};
+use klamm_store::{ManifestEntry, Snapshots, StorageError};
 use parking_lot::Mutex;
 
 use super::{CONCURRENT_STORE_CALLS_MAX, Chunk, hash, name};
@@ -109,7 +109,7 @@ impl LazyChunks {
     }
 
     /// Saves the chunks that the store lacks, and returns references to all chunks. At most [`CONCURRENT_STORE_CALLS_MAX`] are in memory at a time.
-    pub(super) async fn save(&self, target: &SaveTarget<'_>) -> Result<Vec<Chunk>, SnapshotError> {
+    pub(super) async fn save(&self, target: &SaveTarget<'_>) -> Result<Vec<Chunk>, StorageError> {
         let saves: Vec<_> = self.parts.iter().map(|part| self.save_chunk(part, target)).collect();
         let saved: Vec<(Option<u128>, Chunk)> =
             stream::iter(saves).buffered(CONCURRENT_STORE_CALLS_MAX).try_collect().await?;
@@ -122,7 +122,7 @@ impl LazyChunks {
         &self,
         part: &LazyChunk,
         target: &SaveTarget<'_>,
-    ) -> Result<(Option<u128>, Chunk), SnapshotError> {
+    ) -> Result<(Option<u128>, Chunk), StorageError> {
         let fingerprint = part.fingerprint();
         let cached = fingerprint.and_then(|fingerprint| self.hashes.0.lock().get(&fingerprint).copied());
         if let Some(hash) = cached

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_env::Clock;
-use klamm_store::{LISTING_AGE_MAX, SnapshotError, Snapshots};
+use klamm_store::{LISTING_AGE_MAX, Snapshots, StorageError};
 use parking_lot::Mutex;
 
 /// A snapshot store that reuses its last listing. The caller must not list while it puts or deletes.
@@ -33,7 +33,7 @@ impl ListingCache {
 
 #[async_trait]
 impl Snapshots for ListingCache {
-    async fn put(&self, name: &str, bytes: Bytes) -> Result<(), SnapshotError> {
+    async fn put(&self, name: &str, bytes: Bytes) -> Result<(), StorageError> {
         self.store.put(name, bytes).await.inspect_err(|_| self.invalidate())?;
         if let Some(listing) = &mut *self.listing.lock() {
             listing.names.insert(name.to_owned());
@@ -41,11 +41,11 @@ impl Snapshots for ListingCache {
         Ok(())
     }
 
-    async fn get(&self, name: &str) -> Result<Bytes, SnapshotError> {
+    async fn get(&self, name: &str) -> Result<Bytes, StorageError> {
         self.store.get(name).await
     }
 
-    async fn list(&self) -> Result<Vec<String>, SnapshotError> {
+    async fn list(&self) -> Result<Vec<String>, StorageError> {
         let now = self.clock.monotonic();
         if let Some(listing) = self.listing.lock().as_ref().filter(|listing| now < listing.expires) {
             return Ok(listing.names.iter().cloned().collect());
@@ -56,7 +56,7 @@ impl Snapshots for ListingCache {
         Ok(names)
     }
 
-    async fn delete(&self, name: &str) -> Result<(), SnapshotError> {
+    async fn delete(&self, name: &str) -> Result<(), StorageError> {
         self.store.delete(name).await.inspect_err(|_| self.invalidate())?;
         if let Some(listing) = &mut *self.listing.lock() {
             listing.names.remove(name);

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use klamm_machine::{Corrupt, SnapshotPair};
 use klamm_model::Epoch;
-use klamm_store::{SegmentError, ShardStore};
+use klamm_store::{ShardStore, StorageError};
 use parking_lot::Mutex;
 
 use super::{CONCURRENT_STORE_CALLS_MAX, Checkpoint, Chunk, LoadError, pairs};
@@ -38,7 +38,7 @@ impl Checkpoint {
         &self,
         store: &ShardStore,
         epoch: Epoch,
-    ) -> Result<Result<LoadedChunkRanges, SegmentError>, LoadError> {
+    ) -> Result<Result<LoadedChunkRanges, StorageError>, LoadError> {
         let progress = Mutex::new(LoadProgress::default());
         let loads: Vec<_> = self
             .segments
@@ -58,7 +58,7 @@ impl Checkpoint {
         &self,
         store: &ShardStore,
         loaded: &mut LoadedChunkRanges,
-    ) -> Result<Result<bool, SegmentError>, LoadError> {
+    ) -> Result<Result<bool, StorageError>, LoadError> {
         let new: Vec<Chunk> =
             self.segments.iter().copied().filter(|chunk| !loaded.0.contains_key(&chunk.hash)).collect();
         if new.len() > INCREMENTAL_UPDATE_CHUNKS_MAX {
@@ -98,14 +98,14 @@ impl Checkpoint {
         chunk: Chunk,
         store: &ShardStore,
         progress: &Mutex<LoadProgress>,
-    ) -> Result<Vec<SnapshotPair>, SegmentError> {
+    ) -> Result<Vec<SnapshotPair>, StorageError> {
         match self.load_manifest_chunk(chunk, store).await {
             Ok(pairs) => {
                 progress.lock().loaded.insert(chunk, &pairs);
                 Ok(pairs)
             }
             Err(error) => {
-                let reported = SegmentError::Io(error.to_string());
+                let reported = StorageError::no_response(&error);
                 progress.lock().failure.get_or_insert(error);
                 Err(reported)
             }
@@ -117,6 +117,6 @@ impl Checkpoint {
 #[derive(Default)]
 struct LoadProgress {
     loaded: LoadedChunkRanges,
-    /// The first load error. It is stored here because the stream can only carry a `SegmentError`.
+    /// The first load error. It is stored here because the stream can only carry a `StorageError`.
     failure: Option<LoadError>,
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use klamm_machine::{Corrupt, Machine, SnapshotPair};
 use klamm_model::{Epoch, FormatLevel, Slot};
-use klamm_store::{Key, ShardStore, SnapshotError};
+use klamm_store::{Key, ShardStore, StorageError};
 
 use super::{Checkpoint, Chunk, ChunkHashCache, LazyChunks, StateCache, chunk_pairs, hash, name};
 
@@ -23,11 +23,7 @@ impl Checkpoint {
     ///
     /// # Errors
     /// If the store fails.
-    pub async fn save_at<M: Machine>(
-        machine: &M,
-        at: Key,
-        store: &ShardStore,
-    ) -> Result<Self, SnapshotError> {
+    pub async fn save_at<M: Machine>(machine: &M, at: Key, store: &ShardStore) -> Result<Self, StorageError> {
         let manifest = LazyChunks::new(store.segments.manifest(at.slot), ChunkHashCache::default());
         let state = StateCache::default().prepare(machine, FormatLevel::FIRST);
         Self::save(state, manifest, at.slot, at.epoch, None, &*store.snapshots).await

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use klamm_model::Offset;
-use klamm_store::{BatchAt, Fault, SegmentError};
+use klamm_store::{BatchAt, Fault, StorageError};
 
 use super::{
     PartitionView, Partitions, ReadError,
@@ -47,7 +47,7 @@ impl Partitions {
                 Ok(Some(step)) => break step,
                 // The segment was repaired or merged, so retry.
                 Ok(None) => {}
-                Err(SegmentError::Gone(_)) if tries < READ_ATTEMPTS_MAX => {}
+                Err(StorageError::Absent(_)) if tries < READ_ATTEMPTS_MAX => {}
                 Err(error) => return Err(ReadError::Storage(error.to_string())),
             }
         };
@@ -63,7 +63,7 @@ impl Partitions {
         view: &PartitionView,
         from: Offset,
         may_repair: &mut bool,
-    ) -> Result<Option<DamageCheckStep>, SegmentError> {
+    ) -> Result<Option<DamageCheckStep>, StorageError> {
         let (sealed, mut batches, end) = {
             let state = view.state.lock();
             let open = state.open.range(state.unsealed_index_at(from)..).take(CHECK_STEP_BATCHES_MAX);
@@ -116,7 +116,7 @@ impl Partitions {
     }
 
     /// Reads each batch separately to find the damaged ones. Adjacent damaged batches are reported as one range.
-    async fn find_damaged_offsets(&self, batches: &[BatchAt]) -> Result<Vec<Range<Offset>>, SegmentError> {
+    async fn find_damaged_offsets(&self, batches: &[BatchAt]) -> Result<Vec<Range<Offset>>, StorageError> {
         let mut damaged = Vec::<Range<Offset>>::new();
         for batch in batches {
             match self.read_verified(std::slice::from_ref(batch)).await {

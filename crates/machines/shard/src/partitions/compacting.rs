@@ -90,9 +90,9 @@ pub(super) struct CompactionPass {
 struct CompactionRewriter(Arc<Compaction>);
 
 impl Rewrite for CompactionRewriter {
-    fn rewrite(&self, _: &BatchAt, bytes: &Bytes) -> Result<Option<Bytes>, String> {
+    fn rewrite(&self, _: &BatchAt, bytes: &Bytes) -> Result<Option<Bytes>, Box<dyn std::error::Error>> {
         let batch = single(bytes).and_then(|raw| validate(raw, &Limits::broker()));
-        batch.and_then(|batch| self.0.compact_batch(&batch)).map_err(|error| error.to_string())
+        Ok(self.0.compact_batch(&batch?)?)
     }
 
     fn is_empty(&self, bytes: &Bytes) -> bool {

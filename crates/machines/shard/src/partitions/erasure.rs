@@ -10,7 +10,7 @@ use std::{
 
 use klamm_model::{Offset, PartitionId, Slot, TopicId};
 use klamm_partition::{Layer, Partitions as Machine, layers};
-use klamm_store::{BatchAt, CompressedSegment, Place, SegmentError, SegmentId};
+use klamm_store::{BatchAt, CompressedSegment, Place, SegmentId, StorageError};
 use tokio::sync::oneshot;
 
 use super::Partitions;
@@ -30,7 +30,7 @@ pub enum EraseError {
     Merge,
     /// A segment's index can't be read.
     #[error(transparent)]
-    Segment(#[from] SegmentError),
+    Segment(#[from] StorageError),
 }
 
 /// The offset ranges that partitions and their forks still need, keyed by the partition id under which segments store them.
@@ -149,10 +149,8 @@ impl Partitions {
         for segment in &segments {
             match self.has_deleted_batches(segment, &live).await {
                 Ok(true) => queue.push(segment.id),
-                Ok(false) | Err(SegmentError::Gone(_)) => {}
-                Err(error @ (SegmentError::Damaged { .. } | SegmentError::TooNew { .. })) => {
-                    damage = Some(error)
-                }
+                Ok(false) | Err(StorageError::Absent(_)) => {}
+                Err(error @ (StorageError::Damaged(..) | StorageError::TooNew(..))) => damage = Some(error),
                 Err(error) => return Err(error.into()),
             }
         }
@@ -212,7 +210,7 @@ impl Partitions {
         &self,
         segment: &CompressedSegment,
         live: &LiveOffsets,
-    ) -> Result<bool, SegmentError> {
+    ) -> Result<bool, StorageError> {
         for (_, extent) in segment.extents.iter() {
             let (stored, first, last) = (extent.partition, extent.base_offset, extent.last_offset);
             if live.covers(stored, first, last) {

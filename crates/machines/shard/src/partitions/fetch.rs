@@ -3,7 +3,7 @@
 //! Contract: a partition that can't be read does not affect the other partitions' records or their share of the response.
 
 use futures_util::StreamExt as _;
-use klamm_store::{BatchAt, SegmentError, Value};
+use klamm_store::{BatchAt, StorageError, Value};
 
 use super::{
     fetch_plan::{CandidateBatches, FetchBudget, FetchPlan, PartitionRead, StoreRead},
@@ -41,7 +41,7 @@ pub async fn reserve_and_read_partitions(
         return None;
     }
     let calls: Vec<_> = store_reads.iter().map(execute_store_read).collect();
-    let responses: Vec<Result<Vec<Value>, SegmentError>> =
+    let responses: Vec<Result<Vec<Value>, StorageError>> =
         futures_util::stream::iter(calls).buffered(CONCURRENT_STORE_READS_MAX).collect().await;
     let (mut verifier, mut has_failed) = (BatchVerifier::default(), false);
     for (store_read, response) in store_reads.iter().zip(responses) {
@@ -50,7 +50,7 @@ pub async fn reserve_and_read_partitions(
             Err(error) => {
                 has_failed = true;
                 // The store has already retried. If the read covered several partitions, it is unknown which of them failed.
-                if let (SegmentError::Io(_), [only]) = (&error, &store_read.candidates[..]) {
+                if let (StorageError::Unavailable(_), [only]) = (&error, &store_read.candidates[..]) {
                     let read = &reads[only.read_index];
                     results[only.read_index] = Some(Err(report_unreadable(read.view, read.offset, &error)));
                 }
@@ -71,7 +71,7 @@ pub async fn reserve_and_read_partitions(
     Some(results.into_iter().map(|result| result.unwrap_or_else(|| Ok(Fetched::default()))).collect())
 }
 
-async fn execute_store_read(store_read: &StoreRead<'_>) -> Result<Vec<Value>, SegmentError> {
+async fn execute_store_read(store_read: &StoreRead<'_>) -> Result<Vec<Value>, StorageError> {
     let mut batches: Vec<BatchAt> = Vec::new();
     for candidates in &store_read.candidates {
         batches.extend_from_slice(candidates.chosen());

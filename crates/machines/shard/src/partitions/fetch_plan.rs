@@ -8,7 +8,7 @@
 use std::{cmp::Reverse, collections::BinaryHeap};
 
 use klamm_model::{Offset, Slot};
-use klamm_store::{BatchAt, Place, SegmentError};
+use klamm_store::{BatchAt, Place, StorageError};
 
 use super::{
     PartitionView, Partitions,
@@ -159,7 +159,7 @@ impl<'a> FetchPlan<'a> {
                     plan.results.push(None);
                     continue;
                 }
-                Err(error @ SegmentError::Io(_)) => Err(report_unreadable(view, offset, &error)),
+                Err(error @ StorageError::Unavailable(_)) => Err(report_unreadable(view, offset, &error)),
                 // The segment was replaced or may be repairable, which a full read handles.
                 Err(_) => partitions.read(view, offset, limits, at_least_one).await,
             };

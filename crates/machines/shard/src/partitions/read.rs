@@ -8,7 +8,7 @@ use klamm_records::{
     BatchBuilder, Compression, DecompressCap, Limits, TimestampOffset, first_at_or_after, max_timestamp,
     single, validate,
 };
-use klamm_store::{BatchAt, Extent, ExtentList, SegmentError, SegmentId, Segments, Value, flatten};
+use klamm_store::{BatchAt, Extent, ExtentList, Item, SegmentId, Segments, StorageError, Value, flatten};
 
 use super::{
     PartitionView, Partitions,
@@ -122,7 +122,7 @@ impl BatchVerifier {
         &mut self,
         batches: &[BatchAt],
         values: Vec<Value>,
-    ) -> Result<Fetched, SegmentError> {
+    ) -> Result<Fetched, StorageError> {
         let mut fetched = Fetched { pieces: Vec::with_capacity(batches.len()), ..Fetched::default() };
         for (value, batch) in values.into_iter().zip(batches) {
             if self.bytes_since_yield >= VERIFIED_BYTES_PER_YIELD {
@@ -133,7 +133,7 @@ impl BatchVerifier {
             if !is_batch_intact(batch, &bytes) {
                 let what = format!("the batch at offset {} does not match its checksum", batch.base_offset);
                 let id = batch.segment().unwrap_or(SegmentId::sealed(klamm_model::Slot(0)));
-                return Err(SegmentError::Damaged { id, what });
+                return Err(StorageError::Damaged(Item::Segment(id), what));
             }
             self.bytes_since_yield += bytes.len();
             fetched.bytes += bytes.len();
@@ -172,10 +172,10 @@ impl Partitions {
             };
             match read {
                 Ok(fetched) => return Ok(fetched),
-                Err(SegmentError::Gone(_)) => {
+                Err(StorageError::Absent(_)) => {
                     "the file went away while it was read".clone_into(&mut last_error)
                 }
-                Err(SegmentError::Damaged { id, .. })
+                Err(StorageError::Damaged(Item::Segment(id), _))
                     if !is_repaired && self.segments.heal(id, first.as_ref()).await == Ok(true) =>
                 {
                     is_repaired = true;
@@ -193,7 +193,7 @@ impl Partitions {
         offset: Offset,
         limits: ReadLimits,
         at_least_one: bool,
-    ) -> Result<LocatedBatches, SegmentError> {
+    ) -> Result<LocatedBatches, StorageError> {
         let ReadLimits { bytes: bytes_max, stored_bytes, end } = limits;
         let stored_max = bytes_max.min(stored_bytes);
         let source = view.state.lock().locate(offset, end, bytes_max);
@@ -267,13 +267,13 @@ impl Partitions {
         &self,
         id: SegmentId,
         extent: &Extent,
-    ) -> Result<Vec<BatchAt>, SegmentError> {
+    ) -> Result<Vec<BatchAt>, StorageError> {
         let mut batches = self.segments.index(id, extent).await?;
         batches.truncate(batches.partition_point(|batch| batch.base_offset <= extent.last_offset));
         Ok(batches)
     }
 
-    pub(super) async fn read_verified(&self, batches: &[BatchAt]) -> Result<Fetched, SegmentError> {
+    pub(super) async fn read_verified(&self, batches: &[BatchAt]) -> Result<Fetched, StorageError> {
         let values = self.segments.read(batches).await?;
         BatchVerifier::default().verify(batches, values).await
     }
@@ -322,7 +322,7 @@ impl Partitions {
     ) -> Result<Option<Offset>, ReadError> {
         for _ in 0..READ_ATTEMPTS_MAX {
             match self.try_find_batch_by_time(view, query, from).await {
-                Err(SegmentError::Gone(_)) => {}
+                Err(StorageError::Absent(_)) => {}
                 Err(error) => return Err(ReadError::Storage(error.to_string())),
                 Ok(found) => return found,
             }
@@ -335,7 +335,7 @@ impl Partitions {
         view: &PartitionView,
         query: TimestampQuery,
         from: Offset,
-    ) -> Result<Result<Option<Offset>, ReadError>, SegmentError> {
+    ) -> Result<Result<Option<Offset>, ReadError>, StorageError> {
         let (extents, layers, open) = {
             let state = view.state.lock();
             if state.dropped {
@@ -372,7 +372,7 @@ impl Partitions {
         extents: &ExtentList,
         layers: &[Layer],
         from: Offset,
-    ) -> Result<Option<i64>, SegmentError> {
+    ) -> Result<Option<i64>, StorageError> {
         let (mut max, mut next) = (None, from);
         for (id, extent) in partly_searched_extents(extents, layers, from) {
             let mut batches = self.read_index(id, &extent).await?;
@@ -425,7 +425,7 @@ fn fetch_from_tail(batches: Vec<(Offset, ServedBytes)>, bytes_max: usize, at_lea
 }
 
 /// Converts a store error into the reader's error. It is logged only once, however often the reader retries.
-pub(super) fn report_unreadable(view: &PartitionView, offset: Offset, error: &SegmentError) -> ReadError {
+pub(super) fn report_unreadable(view: &PartitionView, offset: Offset, error: &StorageError) -> ReadError {
     if view.record_read_failure(offset) {
         let PartitionId { topic, index } = view.id;
         tracing::error!(topic_id = %topic, partition = index, offset, %error, "stored records can't be read");

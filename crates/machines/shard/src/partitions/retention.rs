@@ -12,7 +12,7 @@
 //! deleted together with an expired batch that follows it, or with its segment.
 
 use klamm_model::Offset;
-use klamm_store::{BatchAt, Extent, Keep, KeepOf, SegmentError, SegmentId};
+use klamm_store::{BatchAt, Extent, Keep, KeepOf, SegmentId, StorageError};
 
 use super::{
     PartitionView, Partitions, ReadError,
@@ -214,7 +214,7 @@ impl Partitions {
     ) -> Result<Option<Vec<BatchAt>>, ReadError> {
         match self.read_index(id, extent).await {
             Ok(batches) => Ok(Some(batches)),
-            Err(SegmentError::Gone(_)) => Ok(None),
+            Err(StorageError::Absent(_)) => Ok(None),
             Err(error) => Err(ReadError::Storage(error.to_string())),
         }
     }

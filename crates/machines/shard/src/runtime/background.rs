@@ -13,10 +13,7 @@ use futures_util::FutureExt as _;
 use klamm_env::{Backoff, LogLimit};
 use klamm_machine::Machine;
 use klamm_model::{Epoch, ShardId, Slot};
-use klamm_store::{
-    AppendError, Bundled, EntryKind, Head, Key, SegmentError, SegmentInfo, ShardStore, SnapshotError,
-    TrimError,
-};
+use klamm_store::{AppendError, Bundled, EntryKind, Head, Key, SegmentInfo, ShardStore, StorageError};
 
 use super::Owner;
 use crate::{
@@ -38,18 +35,10 @@ pub(super) enum JobOutput {
     Trimmed(Slot),
 }
 
-#[derive(Debug, thiserror::Error)]
-enum TrimJobError {
-    #[error(transparent)]
-    Journal(#[from] TrimError),
-    #[error(transparent)]
-    Snapshots(#[from] SnapshotError),
-}
-
 /// Writes the head marker, then deletes the entries and snapshot chunks that it supersedes. It is idempotent.
-async fn trim(store: &ShardStore, head: &Head, checkpoint: &Checkpoint) -> Result<(), TrimJobError> {
+async fn trim(store: &ShardStore, head: &Head, checkpoint: &Checkpoint) -> Result<(), StorageError> {
     store.journal.trim(head.clone()).await?;
-    Ok(checkpoint.sweep(&*store.snapshots).await?)
+    checkpoint.sweep(&*store.snapshots).await
 }
 
 /// Deletes the incomplete snapshots of earlier owners. It is an owner's first job, because on a full disk each owner could otherwise
@@ -177,7 +166,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         match self.context.store.segments.roll(at).await {
             Ok(()) => {}
             // The active file stays in use while it has space. The next batch retries the roll.
-            Err(SegmentError::Full(_)) => return Ok(()),
+            Err(StorageError::Full(_)) => return Ok(()),
             Err(error) => return Err(AppendError::Io(at, error.to_string())),
         }
         self.boundaries.push_back(RollPoint {
@@ -288,7 +277,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
     }
 
     /// Starts the next step of a checkpoint after a background job has finished, or retries a failed seal.
-    pub(super) async fn on_job_finished(&mut self, output: Result<JobOutput, SegmentError>) {
+    pub(super) async fn on_job_finished(&mut self, output: Result<JobOutput, StorageError>) {
         match output {
             Ok(JobOutput::Sealed(info, checkpoint)) => {
                 info.iter().for_each(|info| self.view.sealed(info));

@@ -14,7 +14,7 @@ use klamm_env::Env;
 use klamm_model::Slot;
 use klamm_partition::{ProduceError, SequenceError};
 use klamm_store::{
-    Carrier, Head, Journal as _, Pace, ShardStore, SnapshotError, Snapshots, memory::MemoryStore,
+    Carrier, Head, Journal as _, Pace, ShardStore, Snapshots, StorageError, memory::MemoryStore,
 };
 use tokio::sync::{Notify, Semaphore};
 
@@ -56,22 +56,22 @@ impl GatedSnapshots {
 
 #[async_trait]
 impl Snapshots for GatedSnapshots {
-    async fn put(&self, name: &str, bytes: Bytes) -> Result<(), SnapshotError> {
+    async fn put(&self, name: &str, bytes: Bytes) -> Result<(), StorageError> {
         self.inner.put(name, bytes).await
     }
-    async fn get(&self, name: &str) -> Result<Bytes, SnapshotError> {
+    async fn get(&self, name: &str) -> Result<Bytes, StorageError> {
         self.get_started.notify_one();
         self.get_permits.acquire().await.expect("never closed").forget();
         let fail = |left: u32| left.checked_sub(1);
         if self.failures.try_update(Ordering::Relaxed, Ordering::Relaxed, fail).is_ok() {
-            return Err(SnapshotError::Io { name: name.to_owned(), what: "503".to_owned() });
+            return Err(StorageError::of_chunk(name, "503"));
         }
         Snapshots::get(&*self.inner, name).await
     }
-    async fn list(&self) -> Result<Vec<String>, SnapshotError> {
+    async fn list(&self) -> Result<Vec<String>, StorageError> {
         Snapshots::list(&*self.inner).await
     }
-    async fn delete(&self, name: &str) -> Result<(), SnapshotError> {
+    async fn delete(&self, name: &str) -> Result<(), StorageError> {
         Snapshots::delete(&*self.inner, name).await
     }
 }

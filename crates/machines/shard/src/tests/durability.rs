@@ -10,7 +10,7 @@ use futures_util::FutureExt as _;
 use klamm_env::Env;
 use klamm_model::{Epoch, Slot};
 use klamm_partition::Command;
-use klamm_store::{Claim, Journal, Nonce, ReadError, ShardStore, acquire};
+use klamm_store::{Claim, Item, Journal, Nonce, ShardStore, StorageError, acquire};
 use parking_lot::Mutex;
 use tokio::{sync::Semaphore, time::timeout};
 
@@ -141,7 +141,7 @@ async fn halts_and_reports_damage_found_on_reload() {
     let running = serve(&store, 1 << 30, 1 << 20).await;
     running.create(1).await;
     fence(&store).await;
-    *gate.read_error.lock() = Some(ReadError::Damaged { slot: Slot(0), what: "a flipped bit".to_owned() });
+    *gate.read_error.lock() = Some(StorageError::Damaged(Item::Slot(Slot(0)), "a flipped bit".to_owned()));
     assert_eq!(running.send(0, batch("lost", 0, None)).await, Err(ShardError::NotServing));
     let halt = timeout(Duration::from_secs(30), running.shard.halted()).await.expect("the shard halts");
     assert!(halt.to_string().contains("a flipped bit"), "{halt}");
@@ -162,7 +162,7 @@ async fn image_keeps_its_state_during_a_reload() {
     let partitions = || image.load().iter().count();
     assert_eq!(partitions(), 1);
     fence(&store).await;
-    *gate.read_error.lock() = Some(ReadError::Io("no answer".to_owned()));
+    *gate.read_error.lock() = Some(StorageError::no_response("no answer"));
     assert_eq!(shard.submit_one(create(1)).await.err(), Some(ShardError::NotServing));
     super::eventually(async || shard.state() == ShardState::Loading).await;
     tokio::time::sleep(SHORT_WAIT).await;

@@ -11,8 +11,8 @@ use std::{
 use klamm_model::{PartitionId, Slot};
 use klamm_partition::Command;
 use klamm_store::{
-    BatchAt, CompressedSegment, Extent, Merge, MergeKind, SegmentError, SegmentId, SegmentInfo, Segments,
-    ShardStore, Value,
+    BatchAt, CompressedSegment, Extent, Merge, MergeKind, SegmentId, SegmentInfo, Segments, ShardStore,
+    StorageError, Value,
 };
 
 use super::{RunningShard, memory_store, partition, serve};
@@ -37,7 +37,7 @@ impl Segments for CountingSegments {
     fn room_owed(&self) -> u64 {
         self.inner.room_owed()
     }
-    async fn roll(&self, at: Slot) -> Result<(), SegmentError> {
+    async fn roll(&self, at: Slot) -> Result<(), StorageError> {
         self.inner.roll(at).await
     }
     fn unsealed(&self) -> Vec<Range<Slot>> {
@@ -47,27 +47,27 @@ impl Segments for CountingSegments {
         &self,
         slots: Range<Slot>,
         batches: Vec<(PartitionId, BatchAt)>,
-    ) -> Result<SegmentInfo, SegmentError> {
+    ) -> Result<SegmentInfo, StorageError> {
         self.inner.seal(slots, batches).await
     }
-    async fn list_except(&self, skipped: &[SegmentId]) -> Result<Vec<CompressedSegment>, SegmentError> {
+    async fn list_except(&self, skipped: &[SegmentId]) -> Result<Vec<CompressedSegment>, StorageError> {
         let segments = self.inner.list_except(skipped).await?;
         self.directories.fetch_add(segments.len(), Ordering::Relaxed);
         Ok(segments)
     }
-    async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentError> {
+    async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, StorageError> {
         self.inner.index(id, extent).await
     }
-    async fn read(&self, batches: &[BatchAt]) -> Result<Vec<Value>, SegmentError> {
+    async fn read(&self, batches: &[BatchAt]) -> Result<Vec<Value>, StorageError> {
         self.inner.read(batches).await
     }
-    async fn merge(&self, merge: &Merge, kind: MergeKind) -> Result<Option<SegmentInfo>, SegmentError> {
+    async fn merge(&self, merge: &Merge, kind: MergeKind) -> Result<Option<SegmentInfo>, StorageError> {
         self.inner.merge(merge, kind).await
     }
     fn replaced(&self) -> Vec<SegmentId> {
         self.inner.replaced()
     }
-    async fn delete(&self, id: SegmentId) -> Result<(), SegmentError> {
+    async fn delete(&self, id: SegmentId) -> Result<(), StorageError> {
         self.inner.delete(id).await
     }
 }

@@ -10,7 +10,7 @@ use std::{
 
 use klamm_model::Slot;
 use klamm_partition::{Command, ProduceError, Reply, SequenceError};
-use klamm_store::{EntryKind, Head, Journal, ShardStore, SnapshotError, Snapshots, flatten};
+use klamm_store::{EntryKind, Head, Journal, ShardStore, Snapshots, StorageError, flatten};
 
 use super::{
     RunningShard, TOPIC, batch, eventually, journal::GatedJournal, memory_store, merging::FaultySegments,
@@ -193,20 +193,20 @@ struct LimitedSnapshots {
 
 #[async_trait::async_trait]
 impl Snapshots for LimitedSnapshots {
-    async fn put(&self, name: &str, bytes: bytes::Bytes) -> Result<(), SnapshotError> {
+    async fn put(&self, name: &str, bytes: bytes::Bytes) -> Result<(), StorageError> {
         let fewer = |left: u32| left.checked_sub(1);
         match self.remaining_puts.try_update(Ordering::Relaxed, Ordering::Relaxed, fewer) {
             Ok(_) => self.inner.put(name, bytes).await,
-            Err(_) => Err(SnapshotError::Io { name: name.to_owned(), what: "no space".to_owned() }),
+            Err(_) => Err(StorageError::of_chunk(name, "no space")),
         }
     }
-    async fn get(&self, name: &str) -> Result<bytes::Bytes, SnapshotError> {
+    async fn get(&self, name: &str) -> Result<bytes::Bytes, StorageError> {
         self.inner.get(name).await
     }
-    async fn list(&self) -> Result<Vec<String>, SnapshotError> {
+    async fn list(&self) -> Result<Vec<String>, StorageError> {
         self.inner.list().await
     }
-    async fn delete(&self, name: &str) -> Result<(), SnapshotError> {
+    async fn delete(&self, name: &str) -> Result<(), StorageError> {
         self.inner.delete(name).await
     }
 }

@@ -10,7 +10,7 @@ use std::{
 
 use async_trait::async_trait;
 use klamm_model::Slot;
-use klamm_store::{AppendError, Entry, EntryKind, Head, Journal, ReadError, Tail, TrimError, Written};
+use klamm_store::{AppendError, Entry, EntryKind, Head, Journal, StorageError, Tail, Written};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -25,7 +25,7 @@ pub(super) struct GatedJournal {
     /// Each entry with records takes one of these permits after it is written, before it is reported as durable.
     pub(super) appends: Semaphore,
     /// If set, every read fails with this error.
-    pub(super) read_error: Mutex<Option<ReadError>>,
+    pub(super) read_error: Mutex<Option<StorageError>>,
     /// Each trim takes one of these permits before it runs.
     pub(super) trims: Semaphore,
     pub(super) trims_requested: AtomicU32,
@@ -71,26 +71,26 @@ impl Journal for GatedJournal {
         Ok(())
     }
 
-    async fn read(&self, from: Slot, bytes_max: usize) -> Result<Vec<Entry>, ReadError> {
+    async fn read(&self, from: Slot, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
         if let Some(error) = self.read_error.lock().clone() {
             return Err(error);
         }
         self.inner.read(from, bytes_max).await
     }
 
-    async fn tail(&self) -> Result<Tail, ReadError> {
+    async fn tail(&self) -> Result<Tail, StorageError> {
         self.inner.tail().await
     }
 
-    async fn head(&self) -> Result<Option<Head>, ReadError> {
+    async fn head(&self) -> Result<Option<Head>, StorageError> {
         self.inner.head().await
     }
 
-    async fn trim(&self, head: Head) -> Result<(), TrimError> {
+    async fn trim(&self, head: Head) -> Result<(), StorageError> {
         self.trims_requested.fetch_add(1, Ordering::Relaxed);
         let decrement = |left: u32| left.checked_sub(1);
         if self.trim_failures_left.try_update(Ordering::Relaxed, Ordering::Relaxed, decrement).is_ok() {
-            return Err(TrimError("no space".to_owned()));
+            return Err(StorageError::not_trimmed("no space"));
         }
         self.trims.acquire().await.expect("never closed").forget();
         self.inner.trim(head).await

@@ -6,7 +6,7 @@ use klamm_env::Env;
 use klamm_model::{Epoch, Slot};
 use klamm_partition::{Command, ProduceError, SequenceError};
 use klamm_store::{
-    Claim, Entry, EntryKind, Head, Header, Nonce, ReadError, ShardStore, Written, acquire, entry::crc32c,
+    Claim, Entry, EntryKind, Head, Header, Nonce, ShardStore, StorageError, Written, acquire, entry::crc32c,
 };
 
 use super::{SHARD, TOPIC, config, eventually, journal::GatedJournal, memory_store, partition, serve};
@@ -91,16 +91,16 @@ struct FailingSnapshots;
 
 #[async_trait::async_trait]
 impl klamm_store::Snapshots for FailingSnapshots {
-    async fn put(&self, name: &str, _: bytes::Bytes) -> Result<(), klamm_store::SnapshotError> {
-        Err(klamm_store::SnapshotError::Io { name: name.to_owned(), what: "no".to_owned() })
+    async fn put(&self, name: &str, _: bytes::Bytes) -> Result<(), klamm_store::StorageError> {
+        Err(klamm_store::StorageError::of_chunk(name, "no"))
     }
-    async fn get(&self, name: &str) -> Result<bytes::Bytes, klamm_store::SnapshotError> {
-        Err(klamm_store::SnapshotError::Io { name: name.to_owned(), what: "no".to_owned() })
+    async fn get(&self, name: &str) -> Result<bytes::Bytes, klamm_store::StorageError> {
+        Err(klamm_store::StorageError::of_chunk(name, "no"))
     }
-    async fn list(&self) -> Result<Vec<String>, klamm_store::SnapshotError> {
+    async fn list(&self) -> Result<Vec<String>, klamm_store::StorageError> {
         Ok(Vec::new())
     }
-    async fn delete(&self, _: &str) -> Result<(), klamm_store::SnapshotError> {
+    async fn delete(&self, _: &str) -> Result<(), klamm_store::StorageError> {
         Ok(())
     }
 }
@@ -215,7 +215,7 @@ async fn halts_if_head_and_checkpoint_have_different_slots() {
 fn start_unloadable_shard() -> (Shard<klamm_partition::Partitions>, Arc<GatedJournal>) {
     let store = memory_store();
     let journal = Arc::new(GatedJournal::over(&store.journal));
-    *journal.read_error.lock() = Some(ReadError::Io("no answer".to_owned()));
+    *journal.read_error.lock() = Some(StorageError::no_response("no answer"));
     let (_, view) = Partitions::new(Arc::clone(&store.segments), 0);
     let store = ShardStore { journal: Arc::clone(&journal) as _, ..store };
     (Shard::start(Env::os(), store, config(1 << 30), view), journal)

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use klamm_partition::Command;
 use klamm_records::DecompressCap;
 use klamm_store::{
-    BlobError, BlobInfo, Blobs, Keep, Pace, ShardStore, Value,
+    BlobInfo, Blobs, Keep, Pace, ShardStore, StorageError, Value,
     memory::{MemoryBlobs, MemoryStore},
 };
 use klamm_store_blobs::BlockCache;
@@ -51,13 +51,13 @@ impl RecordingBlobs {
 
 #[async_trait::async_trait]
 impl Blobs for RecordingBlobs {
-    async fn put(&self, name: &str, value: Value) -> Result<(), BlobError> {
+    async fn put(&self, name: &str, value: Value) -> Result<(), StorageError> {
         self.inner.put(name, value).await
     }
-    async fn get(&self, name: &str) -> Result<Option<Bytes>, BlobError> {
+    async fn get(&self, name: &str) -> Result<Option<Bytes>, StorageError> {
         self.get_range(name, 0..u64::MAX).await
     }
-    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError> {
+    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, StorageError> {
         if name.contains("/indexes/") {
             self.indexes.lock().insert(name.to_owned());
         }
@@ -72,10 +72,10 @@ impl Blobs for RecordingBlobs {
     fn is_local(&self, _: &str) -> bool {
         self.is_local
     }
-    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, BlobError> {
+    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, StorageError> {
         self.inner.list(folder).await
     }
-    async fn delete(&self, names: &[String]) -> Result<(), BlobError> {
+    async fn delete(&self, names: &[String]) -> Result<(), StorageError> {
         self.inner.delete(names).await
     }
 }

@@ -16,7 +16,7 @@ use klamm_model::{Offset, PartitionId, Slot, TopicId};
 use klamm_partition::{Command, Produce, Reply};
 use klamm_records::{RecordIter, batches};
 use klamm_store::{
-    BatchAt, Extent, Merge, MergeKind, SegmentError, SegmentId, SegmentInfo, Segments, ShardStore, Value,
+    BatchAt, Extent, Merge, MergeKind, SegmentId, SegmentInfo, Segments, ShardStore, StorageError, Value,
     flatten,
 };
 use klamm_store_file::{FileStore, OpenedStore, Options};
@@ -139,7 +139,7 @@ async fn measure(store: &ShardStore, model: &Model) -> Option<(u64, u64)> {
                     let needed = batches.iter().filter(|batch| batch.last_offset >= *log_start);
                     live += needed.map(|batch| u64::from(batch.bytes)).sum::<u64>();
                 }
-                Err(SegmentError::Gone(_)) => return None,
+                Err(StorageError::Absent(_)) => return None,
                 Err(error) => panic!("{error}"),
             }
         }
@@ -362,10 +362,10 @@ impl FaultySegments {
         (ShardStore { segments: Arc::clone(&faulty) as Arc<dyn Segments>, ..store }, faulty)
     }
 
-    fn inject_failure(&self) -> Result<(), SegmentError> {
+    fn inject_failure(&self) -> Result<(), StorageError> {
         let left =
             self.failures_left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
-        left.map_or(Ok(()), |_| Err(SegmentError::Io("no space".to_owned())))
+        left.map_or(Ok(()), |_| Err(StorageError::no_response("no space")))
     }
 }
 
@@ -380,9 +380,9 @@ impl Segments for FaultySegments {
     fn room_owed(&self) -> u64 {
         self.inner.room_owed().min(self.room_owed.load(Ordering::Relaxed))
     }
-    async fn roll(&self, at: Slot) -> Result<(), SegmentError> {
+    async fn roll(&self, at: Slot) -> Result<(), StorageError> {
         if self.fails_rolls.load(Ordering::Relaxed) {
-            return Err(SegmentError::Full("no next file".to_owned()));
+            return Err(StorageError::Full("no next file".to_owned()));
         }
         self.inner.roll(at).await
     }
@@ -393,13 +393,13 @@ impl Segments for FaultySegments {
         &self,
         slots: Range<Slot>,
         batches: Vec<(PartitionId, BatchAt)>,
-    ) -> Result<SegmentInfo, SegmentError> {
+    ) -> Result<SegmentInfo, StorageError> {
         self.inner.seal(slots, batches).await
     }
     async fn list_except(
         &self,
         skipped: &[SegmentId],
-    ) -> Result<Vec<klamm_store::CompressedSegment>, SegmentError> {
+    ) -> Result<Vec<klamm_store::CompressedSegment>, StorageError> {
         self.list_started.notify_one();
         self.lists.acquire().await.expect("never closed").forget();
         let mut list = self.inner.list_except(skipped).await?;
@@ -409,23 +409,23 @@ impl Segments for FaultySegments {
         }
         Ok(list)
     }
-    async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentError> {
+    async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, StorageError> {
         self.inner.index(id, extent).await
     }
-    async fn read(&self, batches: &[BatchAt]) -> Result<Vec<Value>, SegmentError> {
+    async fn read(&self, batches: &[BatchAt]) -> Result<Vec<Value>, StorageError> {
         self.inner.read(batches).await
     }
     fn is_interleaved(&self) -> bool {
         self.inner.is_interleaved()
     }
-    async fn merge(&self, merge: &Merge, kind: MergeKind) -> Result<Option<SegmentInfo>, SegmentError> {
+    async fn merge(&self, merge: &Merge, kind: MergeKind) -> Result<Option<SegmentInfo>, StorageError> {
         self.inject_failure()?;
         self.inner.merge(merge, kind).await
     }
     fn replaced(&self) -> Vec<SegmentId> {
         self.inner.replaced()
     }
-    async fn delete(&self, id: SegmentId) -> Result<(), SegmentError> {
+    async fn delete(&self, id: SegmentId) -> Result<(), StorageError> {
         self.inject_failure()?;
         self.inner.delete(id).await
     }

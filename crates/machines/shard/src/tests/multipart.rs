@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use klamm_store::{
-    BlobError, BlobInfo, Blobs, Keep, Pace, Value,
+    BlobInfo, Blobs, Keep, Pace, StorageError, Value,
     memory::{MemoryBlobs, MemoryStore},
 };
 use klamm_store_blobs::BlockCache;
@@ -170,29 +170,29 @@ struct FailingBlobs {
 }
 
 impl FailingBlobs {
-    fn check(&self) -> Result<(), BlobError> {
+    fn check(&self) -> Result<(), StorageError> {
         let is_up = self.puts.load(Relaxed) < 2 || self.is_repaired.load(Relaxed);
-        if is_up { Ok(()) } else { Err(BlobError("an outage".to_owned())) }
+        if is_up { Ok(()) } else { Err(StorageError::Unavailable("an outage".to_owned())) }
     }
 }
 
 #[async_trait::async_trait]
 impl Blobs for FailingBlobs {
-    async fn put(&self, name: &str, value: Value) -> Result<(), BlobError> {
+    async fn put(&self, name: &str, value: Value) -> Result<(), StorageError> {
         self.puts.fetch_add(1, Relaxed);
         self.check()?;
         self.inner.put(name, value).await
     }
-    async fn get(&self, name: &str) -> Result<Option<Bytes>, BlobError> {
+    async fn get(&self, name: &str) -> Result<Option<Bytes>, StorageError> {
         self.inner.get(name).await
     }
-    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError> {
+    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, StorageError> {
         self.inner.get_range(name, range).await
     }
-    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, BlobError> {
+    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, StorageError> {
         self.inner.list(folder).await
     }
-    async fn delete(&self, names: &[String]) -> Result<(), BlobError> {
+    async fn delete(&self, names: &[String]) -> Result<(), StorageError> {
         self.check()?;
         self.inner.delete(names).await
     }

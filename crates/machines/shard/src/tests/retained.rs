@@ -7,8 +7,8 @@ use std::{
 
 use klamm_model::Slot;
 use klamm_store::{
-    Blobs as _, Driver, DriverError, Key, Listing, Name, Pace, PutError, Value, Written, memory::MemoryBlobs,
-    value_bytes,
+    Blobs as _, Driver, Key, Listing, Name, Pace, PutError, StorageError, Value, Written,
+    memory::MemoryBlobs, value_bytes,
 };
 use klamm_store_blobs::BlockCache;
 
@@ -31,18 +31,18 @@ impl Driver for Bucket {
         self.journal.put(name, vec![flatten(value)], written).await
     }
 
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+    async fn get(&self, name: Name) -> Result<Option<Value>, StorageError> {
         self.gets.fetch_add(1, Relaxed);
         self.journal.get(name).await
     }
 
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         let names = self.journal.list(listing).await?;
         self.listed_names.fetch_add(names.len(), Relaxed);
         Ok(names)
     }
 
-    async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
+    async fn delete(&self, names: &[Name]) -> Result<(), StorageError> {
         self.journal.delete(names).await
     }
 

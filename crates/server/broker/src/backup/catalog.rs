@@ -6,7 +6,7 @@ use klamm_api::backup::{self as api, Failure};
 use klamm_cluster::{Cluster, ConfigOwner, Revocations, SecurityChange, topic_config::Configs};
 use klamm_protocol::Uuid;
 
-use super::{Caller, registry};
+use super::Caller;
 use crate::{BackupService, LogConfig, Operation, Resource};
 
 pub(super) fn probe(service: &BackupService) -> Result<api::Status, Failure> {
@@ -44,10 +44,8 @@ pub(super) async fn export(caller: &Caller, request: api::ExportCatalog) -> Resu
             "the restore of backup {backup} into this cluster is unfinished"
         )));
     }
-    if !request.knows_registry && registry::is_registry_used(&image) {
-        return Err(Failure::fatal(
-            "the cluster has a schema registry, which this klamm would leave out; back up with the brokers' release",
-        ));
+    if !request.knows_registry {
+        return Err(Failure::fatal("this klamm is too old for a whole backup; use the brokers' release"));
     }
     let mut catalog = api::Catalog {
         cluster_id: cluster_id(&image),

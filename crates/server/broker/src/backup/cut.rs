@@ -8,7 +8,6 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
 use klamm_api::backup::{self as api, Failure};
-use klamm_cluster::ConfigOwner;
 use klamm_model::{PartitionId, ShardId};
 use klamm_partition::MovePhase;
 use klamm_shard::{PartitionView, ShardError, ShardState};
@@ -101,7 +100,7 @@ fn has_unfinished_commit(groups: &GroupShard) -> bool {
     image.transactions.ending().any(|(_, transaction)| transaction.stage == Stage::PrepareCommit)
 }
 
-pub(super) fn read_groups(caller: &Caller, request: api::ReadGroups) -> Result<api::Groups, Failure> {
+pub(super) fn read_groups(caller: &Caller, _: api::ReadGroups) -> Result<api::Groups, Failure> {
     let mut groups = Vec::new();
     for shard in caller.service.local_shards.groups().values() {
         if !matches!(shard.shard.state(), ShardState::Serving(_)) {
@@ -137,19 +136,7 @@ pub(super) fn read_groups(caller: &Caller, request: api::ReadGroups) -> Result<a
             });
         }
     }
-    let has_share_groups = groups.iter().any(|group| !group.share_topics.is_empty());
-    if !request.knows_share_groups && (has_share_groups || has_group_configs(&caller.service)) {
-        return Err(Failure::fatal(
-            "the cluster has share groups or configurations of groups, which this klamm would leave out; back up with the \
-             brokers' release",
-        ));
-    }
     Ok(api::Groups { groups })
-}
-
-fn has_group_configs(service: &BackupService) -> bool {
-    let image = service.local_shards.image.load();
-    image.config_owners().any(|(owner, _)| matches!(owner, ConfigOwner::Group(_)))
 }
 
 /// Returns the end offsets of the partitions that this broker leads. Skips shards whose ownership can't be confirmed.

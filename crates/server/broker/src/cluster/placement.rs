@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use async_trait::async_trait;
 use klamm_cluster::Cluster;
 use klamm_model::BrokerId;
-use klamm_shard::DriverError;
+use klamm_shard::StorageError;
 use prost::{Enumeration, Message};
 
 /// An operation on the placement of replicas.
@@ -55,7 +55,7 @@ pub struct DiskPlan {
 #[async_trait]
 pub trait ReplicaPlacement: Send + Sync {
     /// Measures the disks, and performs the action.
-    async fn plan(&self, cluster: &Cluster, action: PlacementAction) -> Result<Vec<DiskPlan>, DriverError>;
+    async fn plan(&self, cluster: &Cluster, action: PlacementAction) -> Result<Vec<DiskPlan>, StorageError>;
 
     /// Returns whether a broker's disk is leaving the cluster, or has left it.
     fn is_departing(&self, broker: BrokerId) -> bool;

@@ -18,7 +18,7 @@ use klamm_machine::Corrupt;
 use klamm_model::{BrokerId, Bug, planted};
 use klamm_peer::PeerError;
 use klamm_protocol::ErrorCode;
-use klamm_shard::{Admission, BlobError, StagingWriter};
+use klamm_shard::{Admission, StagingWriter, StorageError};
 use tokio::{
     sync::oneshot,
     time::{sleep, timeout},
@@ -45,7 +45,7 @@ const PURGE_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Debug, thiserror::Error)]
 enum RelayError {
     #[error("the object store did not take them: {0}")]
-    Store(#[from] BlobError),
+    Store(#[from] StorageError),
     #[error("the object store did not respond within {} s", STAGING_TIMEOUT.as_secs())]
     StoreTimeout,
     #[error(transparent)]

@@ -12,7 +12,7 @@ use klamm_model::{Bug, PartitionId, ShardId, StorageClass, planted};
 use klamm_partition::Command;
 use klamm_peer::Refusal;
 use klamm_protocol::{ErrorCode, Uuid};
-use klamm_shard::{Ack, BlobError};
+use klamm_shard::{Ack, StorageError};
 use tokio::{task::coop::unconstrained, time::timeout};
 
 use super::{
@@ -40,7 +40,7 @@ enum StagedError {
     #[error("the owner has too many staged batches in progress")]
     Busy,
     #[error("the owner can't read the staged batches: {0}")]
-    Store(#[from] BlobError),
+    Store(#[from] StorageError),
     #[error("the staged batches are not in the owner's store")]
     Missing,
     #[error(transparent)]

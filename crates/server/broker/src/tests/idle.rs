@@ -17,8 +17,7 @@ use klamm_protocol::{
     offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
 };
 use klamm_store::{
-    BlobError, BlobInfo, Blobs, Driver, DriverError, Listing, Name, Pace, PutError, ShardStore, Value,
-    Written,
+    BlobInfo, Blobs, Driver, Listing, Name, Pace, PutError, ShardStore, StorageError, Value, Written,
     memory::{MemoryBlobs, MemoryStore},
 };
 use klamm_store_blobs::BlockCache;
@@ -42,32 +41,32 @@ impl Driver for CountingStore<MemoryStore> {
     async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
         self.count_request().put(name, value, written).await
     }
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+    async fn get(&self, name: Name) -> Result<Option<Value>, StorageError> {
         self.count_request().get(name).await
     }
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         Driver::list(self.count_request(), listing).await
     }
-    async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
+    async fn delete(&self, names: &[Name]) -> Result<(), StorageError> {
         Driver::delete(self.count_request(), names).await
     }
 }
 
 #[async_trait]
 impl Blobs for CountingStore<MemoryBlobs> {
-    async fn put(&self, name: &str, value: Value) -> Result<(), BlobError> {
+    async fn put(&self, name: &str, value: Value) -> Result<(), StorageError> {
         self.count_request().put(name, value).await
     }
-    async fn get(&self, name: &str) -> Result<Option<Bytes>, BlobError> {
+    async fn get(&self, name: &str) -> Result<Option<Bytes>, StorageError> {
         self.count_request().get(name).await
     }
-    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError> {
+    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, StorageError> {
         self.count_request().get_range(name, range).await
     }
-    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, BlobError> {
+    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, StorageError> {
         self.count_request().list(folder).await
     }
-    async fn delete(&self, names: &[String]) -> Result<(), BlobError> {
+    async fn delete(&self, names: &[String]) -> Result<(), StorageError> {
         self.count_request().delete(names).await
     }
 }

@@ -17,7 +17,7 @@ use klamm_protocol::{
 };
 use klamm_shard::ShardError;
 use klamm_store::{
-    AppendError, Entry, EntryKind, Head, Journal, ReadError, ShardStore, Tail, TrimError, Written,
+    AppendError, Entry, EntryKind, Head, Journal, ShardStore, StorageError, Tail, Written,
     memory::MemoryStore,
 };
 use tokio::sync::Semaphore;
@@ -71,16 +71,16 @@ impl Journal for GatedJournal {
         drop(self.permits.acquire().await.expect("never closed"));
         Ok(())
     }
-    async fn read(&self, from: Slot, bytes_max: usize) -> Result<Vec<Entry>, ReadError> {
+    async fn read(&self, from: Slot, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
         self.inner.read(from, bytes_max).await
     }
-    async fn tail(&self) -> Result<Tail, ReadError> {
+    async fn tail(&self) -> Result<Tail, StorageError> {
         self.inner.tail().await
     }
-    async fn head(&self) -> Result<Option<Head>, ReadError> {
+    async fn head(&self) -> Result<Option<Head>, StorageError> {
         self.inner.head().await
     }
-    async fn trim(&self, head: Head) -> Result<(), TrimError> {
+    async fn trim(&self, head: Head) -> Result<(), StorageError> {
         self.inner.trim(head).await
     }
 }

@@ -16,7 +16,7 @@ mod summary;
 
 use std::{collections::BTreeMap, fmt, path::Path};
 
-pub use client::{ClientFile, KerberosLogin, OAuthLogin, TokenLogin};
+pub use client::{ClientFile, InvalidClientFile, KerberosLogin, OAuthLogin, TokenLogin};
 pub use container::Container;
 use klamm_tls::CipherSuites;
 pub use summary::Summary;

@@ -39,7 +39,7 @@ impl Key {
 macro_rules! keys {
     ($($(#[doc = $doc:literal])+ $field:ident: $type:ty, $name:literal = $default:literal, $kind:expr;)*) => {
         /// The broker's configuration. Each field corresponds to the key in [`KEYS`] whose name has dots in place of underscores.
-        #[derive(Debug, Clone, PartialEq, Eq)]
+        #[derive(Debug, Clone, PartialEq)]
         pub struct Config {
             $($(#[doc = $doc])+ pub $field: $type,)*
             /// The per-listener overrides (`listener.name.NAME.KEY`).
@@ -341,13 +341,13 @@ keys! {
     /// The write rate, in bytes per second, below which no shard is moved off a broker to balance load.
     klamm_balance_min_bytes: u64, "klamm.balance.min.bytes" = "4MiB", Kind::Bytes { min: 1, max: i64::MAX };
     /// The price in dollars of a million puts, lists or copies in the object store, for the cost estimate.
-    klamm_price_million_writes: String, "klamm.price.million.writes" = "5", Kind::Text;
+    klamm_price_million_writes: f64, "klamm.price.million.writes" = "5", Kind::Float { max: 1_000_000 };
     /// The price in dollars of a million gets from the object store, for the cost estimate.
-    klamm_price_million_reads: String, "klamm.price.million.reads" = "0.4", Kind::Text;
+    klamm_price_million_reads: f64, "klamm.price.million.reads" = "0.4", Kind::Float { max: 1_000_000 };
     /// The price in dollars of keeping one GB in the object store for a month, for the cost estimate.
-    klamm_price_gb_month: String, "klamm.price.gb.month" = "0.023", Kind::Text;
+    klamm_price_gb_month: f64, "klamm.price.gb.month" = "0.023", Kind::Float { max: 1_000_000 };
     /// The price in dollars of one GB of traffic between zones, for the cost estimate.
-    klamm_price_gb_cross_zone: String, "klamm.price.gb.cross.zone" = "0.02", Kind::Text;
+    klamm_price_gb_cross_zone: f64, "klamm.price.gb.cross.zone" = "0.02", Kind::Float { max: 1_000_000 };
     /// Whether a topic is created when a client asks for one that does not exist.
     auto_create_topics_enable: bool, "auto.create.topics.enable" = "true", Kind::Bool;
     /// Whether topics can be deleted.
@@ -389,7 +389,7 @@ keys! {
     /// How long compaction keeps a tombstone.
     log_cleaner_delete_retention_ms: i64, "log.cleaner.delete.retention.ms" = "86400000", Kind::Millis { min: 0, max: i64::MAX };
     /// The fraction of a partition that must be uncompacted before compaction runs: a number from 0 to 1.
-    log_cleaner_min_cleanable_ratio: String, "log.cleaner.min.cleanable.ratio" = "0.5", Kind::Text;
+    log_cleaner_min_cleanable_ratio: f64, "log.cleaner.min.cleanable.ratio" = "0.5", Kind::Float { max: 1 };
     /// Records younger than this are not compacted.
     log_cleaner_min_compaction_lag_ms: i64, "log.cleaner.min.compaction.lag.ms" = "0", Kind::Millis { min: 0, max: i64::MAX };
     /// Records older than this are compacted, however few there are.

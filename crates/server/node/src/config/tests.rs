@@ -107,7 +107,7 @@ fn consumer_group_keys_must_be_consistent() {
 #[test]
 fn compaction_and_tls_keys_must_be_consistent() {
     let config = load("log.cleaner.min.cleanable.ratio = 0.01", &[], &[]).unwrap();
-    assert_eq!(config.log_cleaner_min_cleanable_ratio, "0.01");
+    assert_eq!(config.log_cleaner_min_cleanable_ratio, 0.01);
     for (file, expected) in [
         ("log.cleaner.min.cleanable.ratio = 1.5", "expected a number from 0 to 1"),
         ("log.cleaner.min.cleanable.ratio = nan", "expected a number from 0 to 1"),
@@ -356,5 +356,18 @@ fn invalid_listener_overrides_are_refused() {
     ] {
         let refusal = refusal(TWO_LISTENERS, &[], &[(&format!("listener.name.{key}"), value)]);
         assert!(refusal.contains(expected), "{refusal}");
+    }
+}
+
+#[test]
+fn rejects_invalid_prices() {
+    for key in klamm_broker::snapshot::Prices::KEYS {
+        for value in ["0", "0.004", "12"] {
+            assert_eq!(Config::check_change(key, value), Ok(()));
+        }
+        for value in ["-1", "-0", "NaN", "inf", "1,5", "$5"] {
+            let error = Config::check_change(key, value).unwrap_err();
+            assert!(error.contains(key) && error.contains("such as 0.5"), "{error}");
+        }
     }
 }

@@ -18,6 +18,11 @@ pub enum Kind {
         /// The maximum, inclusive.
         max: i64,
     },
+    /// A number from 0, which may have a fraction.
+    Float {
+        /// The maximum, inclusive.
+        max: u32,
+    },
     /// A number of bytes.
     Bytes {
         /// The minimum, inclusive.
@@ -57,12 +62,14 @@ pub enum Kind {
 }
 
 /// A parsed value. `Display` produces text that [`Kind::read`] accepts.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub enum Value {
     /// A boolean.
     Bool(bool),
     /// A number: plain, bytes or milliseconds.
     Int(i64),
+    /// A number with a fraction. It is finite.
+    Float(f64),
     /// A string.
     Text(String),
 }
@@ -82,6 +89,11 @@ impl Kind {
                 _ => None,
             },
             Self::Int { min, max } => within(text.parse().ok()?, min, max),
+            Self::Float { max } => text
+                .parse()
+                .ok()
+                .filter(|value: &f64| value.is_sign_positive() && *value <= max.into())
+                .map(Value::Float),
             Self::Bytes { min, max } => within(parse_with_unit(text, bytes_per_unit)?, min, max),
             Self::Millis { min, max } => within(parse_with_unit(text, millis_per_unit)?, min, max),
             Self::Address => text_if(is_address(text, 0)),
@@ -146,6 +158,7 @@ impl fmt::Display for Kind {
         match self {
             Self::Bool => write!(f, "true or false"),
             Self::Int { min, max } => write!(f, "a whole number from {min} to {max}"),
+            Self::Float { max } => write!(f, "a number from 0 to {max}, such as 0.5"),
             Self::Bytes { min, max } => {
                 write!(f, "bytes from {min} to {max}; k, M, G and KiB, MiB, GiB are powers of 1024")
             }
@@ -175,6 +188,7 @@ impl fmt::Display for Value {
         match self {
             Self::Bool(value) => write!(f, "{value}"),
             Self::Int(value) => write!(f, "{value}"),
+            Self::Float(value) => write!(f, "{value}"),
             Self::Text(value) => write!(f, "{value}"),
         }
     }
@@ -192,7 +206,7 @@ macro_rules! numbers {
             fn from_value(value: Value) -> Option<Self> {
                 match value {
                     Value::Int(value) => value.try_into().ok(),
-                    Value::Bool(_) | Value::Text(_) => None,
+                    _ => None,
                 }
             }
 
@@ -210,7 +224,7 @@ impl ConfigField for Option<i64> {
         match value {
             Value::Int(value) => Some(Some(value)),
             Value::Text(text) => text.is_empty().then_some(None),
-            Value::Bool(_) => None,
+            _ => None,
         }
     }
 
@@ -219,11 +233,24 @@ impl ConfigField for Option<i64> {
     }
 }
 
+impl ConfigField for f64 {
+    fn from_value(value: Value) -> Option<Self> {
+        match value {
+            Value::Float(value) => Some(value),
+            _ => None,
+        }
+    }
+
+    fn to_value(&self) -> Value {
+        Value::Float(*self)
+    }
+}
+
 impl ConfigField for bool {
     fn from_value(value: Value) -> Option<Self> {
         match value {
             Value::Bool(value) => Some(value),
-            Value::Int(_) | Value::Text(_) => None,
+            _ => None,
         }
     }
 
@@ -238,7 +265,7 @@ macro_rules! texts {
             fn from_value(value: Value) -> Option<Self> {
                 match value {
                     Value::Text($text) => $read,
-                    Value::Bool(_) | Value::Int(_) => None,
+                    _ => None,
                 }
             }
 

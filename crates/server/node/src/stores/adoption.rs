@@ -1,4 +1,4 @@
-//! Decides by its contents whether a store without a label is the cluster's. Such a store is new, or an earlier release has used it.
+//! Examines the contents of stores without a label. Such a store is new, or the migration has not labelled it yet.
 
 use std::{collections::BTreeSet, sync::PoisonError};
 
@@ -18,6 +18,7 @@ use super::{
     labels::{refused, unavailable},
     plan,
     roles::{ConfiguredStore, Role},
+    verdict::Unlabelled,
 };
 
 /// The numbers of the first shards whose journals and blobs are searched for another cluster's data.
@@ -42,32 +43,28 @@ async fn has_data(backend: &dyn Backend, url: &str) -> Result<bool, VerifyError>
 }
 
 impl Stores {
-    /// Returns false if a store without a label has data that can't be this cluster's.
-    pub(super) async fn may_adopt(
+    /// Finds out what a store without a label contains.
+    pub(super) async fn examine(
         &self,
         store: &ConfiguredStore,
         url: &str,
         cluster: &Cluster,
-    ) -> Result<bool, VerifyError> {
+    ) -> Result<Unlabelled, VerifyError> {
         if url.starts_with(plan::REPLICATED_PREFIX) {
-            return Ok(true);
+            return Ok(Unlabelled::Plausible);
         }
         let backend = &*self.backends[url];
         if !plan::is_slatedb(url)
             && let Some(marker) = backend.blobs().get(FAR_STORE_MARKER).await.map_err(unavailable)?
         {
-            return Ok(cluster.id().is_some_and(|id| marker[..] == id));
+            return Ok(Unlabelled::TierMarker(marker[..].try_into().ok()));
         }
         let is_recorded = cluster.store_bindings().contains_key(&store.role.name());
         if let Some(replicas) = self.replicas.as_ref().filter(|_| plan::is_tiered(url) && !is_recorded)
             && !self.labels.replaced.contains(&store.role.name())
             && replicas.blobs().get(FAR_STORE_MARKER).await.map_err(unavailable)?.is_some()
         {
-            return Err(refused(format_args!(
-                "{} is not the object store that this cluster has used; correct the setting. If that store is gone for good, set store.replace={}",
-                store.setting(),
-                store.role.name()
-            )));
+            return Ok(Unlabelled::NoTierMarker);
         }
         let object_url = plan::tiered_object_url(url).unwrap_or_else(|_| url.to_owned());
         let was_used =
@@ -78,7 +75,8 @@ impl Stores {
                     Role::Journal => false,
                 }
             });
-        Ok(is_recorded || was_used || !has_data(backend, url).await?)
+        let is_plausible = is_recorded || was_used || !has_data(backend, url).await?;
+        Ok(if is_plausible { Unlabelled::Plausible } else { Unlabelled::UnexpectedData })
     }
 
     /// Checks that the stores which the metadata does not record yet have its shards. Each store for records must have a partition of the

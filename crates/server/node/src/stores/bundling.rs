@@ -38,7 +38,7 @@ impl BudgetFacts {
 
 /// Returns the interval that the configured ceilings allow in each of a broker's `stores`.
 fn ceiling_interval(config: &Config, facts: BudgetFacts, stores: usize) -> Option<Duration> {
-    let price = config.klamm_price_million_writes.trim().parse::<f64>().unwrap_or_default() / 1e6;
+    let price = config.klamm_price_million_writes / 1e6;
     let by_puts = config.klamm_put_max_per_second.map(|puts| 1.0 / puts as f64);
     let by_dollars = config
         .klamm_put_max_dollars

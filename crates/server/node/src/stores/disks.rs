@@ -18,7 +18,7 @@ use klamm_env::{Backoff, Clock, LogLimit};
 use klamm_member::Disks;
 use klamm_model::{BrokerId, Reconciled, Reconciliation, ShardId};
 use klamm_peer::phase;
-use klamm_store::DriverError;
+use klamm_store::StorageError;
 use klamm_store_raft::{Advisor, Occasion, PlannedDisk, RemovalForecast, ShardDemand, ShardFacts};
 use tokio::{
     task::JoinSet,
@@ -107,7 +107,7 @@ impl ReplicaPlacement for Stores {
             .is_some_and(|replicas| replicas.is_leaving(broker) || replicas.lacks_broker(broker))
     }
 
-    async fn plan(&self, cluster: &Cluster, action: PlacementAction) -> Result<Vec<DiskPlan>, DriverError> {
+    async fn plan(&self, cluster: &Cluster, action: PlacementAction) -> Result<Vec<DiskPlan>, StorageError> {
         let Some(replicas) = &self.replicas else { return Ok(Vec::new()) };
         let occasion = match action {
             PlacementAction::Describe => Occasion::Change,
@@ -161,7 +161,7 @@ struct BrokerAdvisor {
 }
 
 impl BrokerAdvisor {
-    async fn judge(&self, id: BrokerId) -> Option<Result<Verdict, DriverError>> {
+    async fn judge(&self, id: BrokerId) -> Option<Result<Verdict, StorageError>> {
         let (stores, broker) = (self.stores.upgrade()?, self.broker.upgrade()?);
         let shards = stores.demand(&self.local_shards.image.load());
         let RemovalForecast { replicas, disks } =

@@ -10,7 +10,7 @@ use klamm_cluster::{Cluster, ShardRole, StoreBinding};
 use klamm_env::LogLimit;
 use klamm_member::{JournalEnds, JournalPolicy, Marks, VerifyError};
 use klamm_model::{Epoch, ShardId};
-use klamm_store::{Backend, BlobError, Blobs, Pace, ShardStore};
+use klamm_store::{Backend, Blobs, Pace, ShardStore, StorageError};
 use klamm_store_blobs::{Backlog, RemoteShard, shard_store};
 use klamm_store_bundles::{FIRST_DATABASE_EPOCH, JOURNAL_STORE_PACE, JournalBackend};
 use parking_lot::Mutex;
@@ -76,7 +76,7 @@ impl JournalStore {
     }
 
     /// Marks journals in the bucket. A listing costs as much as a put, so there is one only if the shards have changed.
-    pub(super) async fn mark(&self, marks: &Marks, ends: &JournalEnds) -> Result<(), BlobError> {
+    pub(super) async fn mark(&self, marks: &Marks, ends: &JournalEnds) -> Result<(), StorageError> {
         let all = Vec::from_iter(ends.clone());
         let names: Vec<_> = all.chunks(JOURNALS_PER_MARK).map(|ends| marks.combined_name(ends)).collect();
         let (mut earlier, earlier_shards) = std::mem::take(&mut *self.marked.lock());
@@ -122,7 +122,7 @@ impl Stores {
         &self,
         cluster: &Cluster,
         incarnation: [u8; 16],
-    ) -> Result<(), BlobError> {
+    ) -> Result<(), StorageError> {
         let Some(journal) = self.journal.as_ref().filter(|_| !cluster.has_journal_store()) else {
             return Ok(());
         };

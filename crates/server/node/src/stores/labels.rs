@@ -1,6 +1,6 @@
 //! Reads and writes the labels that bind stores and data directories to their cluster (`docs/adr/0082`).
 
-use std::{fmt::Display, io::ErrorKind, path::Path, time::Duration};
+use std::{collections::BTreeMap, fmt::Display, io::ErrorKind, path::Path, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
@@ -14,7 +14,8 @@ use tokio::time::timeout;
 
 use super::{
     STORE_CHECK_TIMEOUT, StoreLocation, Stores, layout, plan,
-    roles::{self, ConfiguredStore, DIRECTORY, Labels, Mismatch, Role},
+    roles::{self, ConfiguredStore, DIRECTORY, Labels, Role},
+    verdict::Unlabelled,
 };
 
 /// How long the object store of the class `tiered` is left out after it did not respond.
@@ -40,6 +41,15 @@ impl LabelState {
     pub(super) fn have_matched(&self) -> bool {
         self.matched.lock().is_some()
     }
+}
+
+/// What a broker has found in its stores.
+#[derive(Default)]
+struct Survey {
+    /// They lack the object store of the class `tiered` if it does not respond, because a broker must start without it.
+    stores: Vec<ConfiguredStore>,
+    labels: Labels,
+    unlabelled: BTreeMap<String, Unlabelled>,
 }
 
 pub(super) fn refused(error: impl Display) -> VerifyError {
@@ -97,18 +107,19 @@ impl Stores {
         result
     }
 
-    /// Reads the labels. The returned stores lack the object store of the class `tiered` if it does not respond, because a broker must
-    /// start without it.
-    async fn read_labels(
-        &self,
-        cluster: Option<&Cluster>,
-    ) -> Result<(Vec<ConfiguredStore>, Labels), VerifyError> {
-        let (mut stores, mut labels) = (Vec::<ConfiguredStore>::new(), Labels::new());
+    /// Reads the labels. With `cluster`, it also examines the stores that have none.
+    async fn read_labels(&self, cluster: Option<&Cluster>) -> Result<Survey, VerifyError> {
+        let mut survey = Survey::default();
         for store in self.configured() {
-            let is_read = stores.iter().any(|other| other.url == store.url);
+            let is_read = survey.stores.iter().any(|other| other.url == store.url);
             if let Some(url) = store.url.as_ref().filter(|_| !is_read) {
-                let read = self.read_label(&store, url, cluster);
-                let label = if store.role != TIERED {
+                let read = async {
+                    Ok(match (self.read_label(&store, url).await?, cluster) {
+                        (None, Some(cluster)) => (None, Some(self.examine(&store, url, cluster).await?)),
+                        (label, _) => (label, None),
+                    })
+                };
+                let (label, contents) = if store.role != TIERED {
                     read.await?
                 } else {
                     let responded = async {
@@ -117,29 +128,20 @@ impl Stores {
                     let Some(read) = self.try_tier(responded).await else { continue };
                     read?
                 };
-                labels.extend(label.map(|label| (url.clone(), label)));
+                survey.labels.extend(label.map(|label| (url.clone(), label)));
+                survey.unlabelled.extend(contents.map(|contents| (url.clone(), contents)));
             }
-            stores.push(store);
+            survey.stores.push(store);
         }
-        Ok((stores, labels))
+        Ok(survey)
     }
 
-    /// Reads a store's label. If there is none, checks that the store is not in use by another cluster of an earlier release.
-    async fn read_label(
-        &self,
-        store: &ConfiguredStore,
-        url: &str,
-        cluster: Option<&Cluster>,
-    ) -> Result<Option<Label>, VerifyError> {
-        if let Some(label) = self.backends[url].blobs().get(Label::NAME).await.map_err(unavailable)? {
-            return Label::decode(&label).map(Some).map_err(|fault| unreadable_label(store.setting(), fault));
-        }
-        if let Some(cluster) = cluster
-            && !self.may_adopt(store, url, cluster).await?
-        {
-            return Err(refused(Mismatch::Occupied(store.setting())));
-        }
-        Ok(None)
+    async fn read_label(&self, store: &ConfiguredStore, url: &str) -> Result<Option<Label>, VerifyError> {
+        let label = self.backends[url].blobs().get(Label::NAME).await.map_err(unavailable)?;
+        label
+            .map(|label| Label::decode(&label))
+            .transpose()
+            .map_err(|fault| unreadable_label(store.setting(), fault))
     }
 
     /// Compares the labels with the metadata. With `writes`, it also labels the stores that have none.
@@ -156,9 +158,10 @@ impl Stores {
             return Ok(comparison);
         }
         if self.labels.matched.lock().as_ref() != Some(&bindings) {
-            let compare = |(stores, labels): (Vec<_>, Labels)| {
+            let compare = |Survey { stores, labels, unlabelled }| {
                 let differences =
-                    roles::compare(&stores, &labels, cluster, &self.labels.replaced).map_err(refused)?;
+                    roles::compare(&stores, &labels, &unlabelled, cluster, &self.labels.replaced)
+                        .map_err(refused)?;
                 Ok((differences, stores.len() < count))
             };
             let (mut differences, mut is_partial) = compare(self.read_labels(Some(cluster)).await?)?;
@@ -228,7 +231,7 @@ impl Stores {
 
     /// See [`klamm_member::Stores::verify_without_metadata`].
     pub(super) async fn compare_labels_with_each_other(&self) -> Result<Option<[u8; 16]>, VerifyError> {
-        let (stores, labels) = self.read_labels(None).await?;
+        let Survey { stores, labels, .. } = self.read_labels(None).await?;
         let mut reference = stores.iter().find_map(|store| labels.get(store.url.as_ref()?)).cloned();
         if let StoreLocation::Folder(folder) = &self.plan.meta {
             reference = self.directory_label(folder).await?.or(reference);
@@ -247,7 +250,7 @@ impl Stores {
             if let Some(url) = &store.url
                 && bindings.contains_key(&store.role.name())
                 && urls.remove(url)
-                && self.read_label(&store, url, None).await?.map(|label| label.cluster) != cluster.id()
+                && self.read_label(&store, url).await?.map(|label| label.cluster) != cluster.id()
             {
                 return Err(refused(format_args!(
                     "{} has lost this cluster's label, so it was emptied or replaced; restore it, or see `klamm storage salvage`",

@@ -8,7 +8,7 @@ use futures_util::future::{join_all, try_join_all};
 use klamm_cluster::{Cluster, JournalEnd};
 use klamm_member::{JournalEnds, MarkScope, Marks, VerifyError};
 use klamm_model::{ShardId, Slot};
-use klamm_store::{BlobError, Blobs};
+use klamm_store::{Blobs, StorageError};
 
 use super::{
     StoreLocation, Stores,
@@ -17,18 +17,18 @@ use super::{
     roles::Role,
 };
 
-async fn list_marks(blobs: &dyn Blobs, marks: &Marks) -> Result<Vec<(ShardId, JournalEnd)>, BlobError> {
+async fn list_marks(blobs: &dyn Blobs, marks: &Marks) -> Result<Vec<(ShardId, JournalEnd)>, StorageError> {
     Ok(blobs.list(&marks.folder).await?.iter().flat_map(|blob| marks.parse(&blob.name)).collect())
 }
 
-async fn replace_marks(blobs: &dyn Blobs, marks: &Marks, ends: &JournalEnds) -> Result<(), BlobError> {
+async fn replace_marks(blobs: &dyn Blobs, marks: &Marks, ends: &JournalEnds) -> Result<(), StorageError> {
     let names: Vec<_> = ends.iter().map(|(shard, end)| marks.name(*shard, *end)).collect();
     let puts: Vec<_> = names.iter().map(|name| blobs.put(name, vec![Bytes::from_static(b"\n")])).collect();
     try_join_all(puts).await?;
     delete_passed_marks(blobs, marks).await
 }
 
-pub(super) async fn delete_passed_marks(blobs: &dyn Blobs, marks: &Marks) -> Result<(), BlobError> {
+pub(super) async fn delete_passed_marks(blobs: &dyn Blobs, marks: &Marks) -> Result<(), StorageError> {
     let passed = marks.passed(blobs.list(&marks.folder).await?.into_iter().map(|blob| blob.name).collect());
     if passed.is_empty() { Ok(()) } else { blobs.delete(&passed).await }
 }
@@ -88,7 +88,7 @@ impl Stores {
         &self,
         cluster: &Cluster,
         slot: Slot,
-    ) -> Result<Option<String>, BlobError> {
+    ) -> Result<Option<String>, StorageError> {
         let Some(names) = Marks::of(cluster) else { return Ok(None) };
         let (mut urls, bindings) = (self.essential_urls(MarkScope::OtherStores), cluster.store_bindings());
         for store in self.configured() {
@@ -111,12 +111,15 @@ impl Stores {
         cluster: &Cluster,
         ends: &JournalEnds,
         scope: MarkScope,
-    ) -> Result<(), BlobError> {
+    ) -> Result<(), StorageError> {
         let Some(marks) = Marks::of(cluster).filter(|_| !ends.is_empty()) else { return Ok(()) };
         let mut results = Vec::new();
         for directory in self.marked_directories(scope) {
             let written = marks.write_directory(&*self.env.disk, directory, ends.clone()).await;
-            results.push(written.map_err(|error| BlobError(format!("{}: {error}", directory.display()))));
+            results.push(
+                written
+                    .map_err(|error| StorageError::Unavailable(format!("{}: {error}", directory.display()))),
+            );
         }
         let urls = self
             .essential_urls(scope)

@@ -7,7 +7,10 @@ use klamm_model::StorageClass;
 use klamm_protocol::Uuid;
 use klamm_store_blobs::Label;
 
-use super::plan::{REPLICATED_PREFIX, StoreLocation, without_secrets};
+use super::{
+    plan::{REPLICATED_PREFIX, StoreLocation, without_secrets},
+    verdict::{Contents, Expectation, Refusal, Unlabelled, Verdict, judge},
+};
 
 /// The name of every data directory. A directory is bound only to its cluster, because shards may move between directories.
 pub(super) const DIRECTORY: &str = "directory";
@@ -136,6 +139,10 @@ pub(super) enum Mismatch {
     )]
     Occupied(String),
     #[error(
+        "{setting} is not the object store that this cluster has used; correct the setting. If that store is gone for good, set store.replace={role}"
+    )]
+    OtherTier { setting: String, role: String },
+    #[error(
         "{partitions} partitions are kept in storage class {class}, and the configuration names no such store; add it to store.log"
     )]
     Omitted { class: &'static str, partitions: u32 },
@@ -159,10 +166,14 @@ pub(super) struct Differences {
 
 /// Fails if a label is not that of the cluster with the id `own`.
 pub(super) fn check_cluster(setting: String, label: &Label, own: Option<[u8; 16]>) -> Result<(), Mismatch> {
+    if own == Some(label.cluster) { Ok(()) } else { Err(foreign(setting, label, own)) }
+}
+
+fn foreign(setting: String, label: &Label, own: Option<[u8; 16]>) -> Mismatch {
+    let label = Box::new(label.clone());
     match own {
-        Some(own) if own == label.cluster => Ok(()),
-        Some(own) => Err(Mismatch::Foreign { setting, label: Box::new(label.clone()), own }),
-        None => Err(Mismatch::NoMetadata { setting, label: Box::new(label.clone()) }),
+        Some(own) => Mismatch::Foreign { setting, label, own },
+        None => Mismatch::NoMetadata { setting, label },
     }
 }
 
@@ -181,6 +192,7 @@ pub(super) fn check_classes(cluster: &Cluster, configured: &[StorageClass]) -> R
 pub(super) fn compare(
     stores: &[ConfiguredStore],
     labels: &Labels,
+    unlabelled: &BTreeMap<String, Unlabelled>,
     cluster: &Cluster,
     replaced: &[String],
 ) -> Result<Differences, Mismatch> {
@@ -191,11 +203,22 @@ pub(super) fn compare(
         return Err(Mismatch::JournalOmitted(journal.location.clone()));
     }
     for store in stores {
-        if let Some(label) = store.url.as_ref().and_then(|url| labels.get(url)) {
-            check_cluster(store.setting(), label, cluster.id())?;
-        }
-        let (role, labelled) = (store.role.name(), store.name(labels));
-        let recorded = bindings.get(&role);
+        let (role, labelled, url) =
+            (store.role.name(), store.name(labels), store.url.as_deref().unwrap_or_default());
+        let (recorded, label) = (bindings.get(&role), labels.get(url));
+        let contents = match labelled {
+            Some(name) => Contents::Label { cluster: label.map(|label| label.cluster), name },
+            None => Contents::Unlabelled(unlabelled.get(url).copied().unwrap_or_default()),
+        };
+        let expected = Expectation {
+            cluster: cluster.id(),
+            recorded: recorded.map(|recorded| recorded.name.as_str()),
+            is_replaced: recorded.is_some_and(|recorded| replaced.contains(&recorded.name)),
+        };
+        let is_same = match judge(contents, expected) {
+            Verdict::Refuse(refusal) => return Err(explain(refusal, store, label, recorded, cluster.id())),
+            verdict => verdict == Verdict::Open,
+        };
         let name = labelled.map(str::to_owned).unwrap_or_else(|| {
             let name =
                 recorded.map_or_else(|| role.clone(), |recorded| successor_name(&role, &recorded.name));
@@ -203,18 +226,6 @@ pub(super) fn compare(
         });
         let binding = StoreBinding { name, location: store.location() };
         if let Some(recorded) = recorded {
-            let is_same = labelled == Some(&recorded.name);
-            if !is_same && !replaced.contains(&recorded.name) {
-                if store.role == Role::Journal {
-                    let StoreBinding { name, location } = recorded.clone();
-                    return Err(Mismatch::JournalDiffers { configured: store.location(), location, name });
-                }
-                return Err(Mismatch::Differs {
-                    setting: store.setting(),
-                    recorded: recorded.clone(),
-                    is_labelled: labelled.is_some(),
-                });
-            }
             let has_same_path = without_secrets(&binding.location) == without_secrets(&recorded.location);
             if is_same && (has_same_path || !store.is_bucket()) {
                 continue;
@@ -225,6 +236,27 @@ pub(super) fn compare(
         differences.unrecorded.insert(role, binding);
     }
     Ok(differences)
+}
+
+fn explain(
+    refusal: Refusal,
+    store: &ConfiguredStore,
+    label: Option<&Label>,
+    recorded: Option<&StoreBinding>,
+    own: Option<[u8; 16]>,
+) -> Mismatch {
+    let setting = store.setting();
+    match (refusal, label, recorded.cloned()) {
+        (Refusal::Foreign, Some(label), _) => foreign(setting, label, own),
+        (Refusal::Differs, _, Some(StoreBinding { name, location })) if store.role == Role::Journal => {
+            Mismatch::JournalDiffers { configured: store.location(), location, name }
+        }
+        (Refusal::Differs, _, Some(recorded)) => {
+            Mismatch::Differs { setting, recorded, is_labelled: label.is_some() || store.url.is_none() }
+        }
+        (Refusal::OtherTier, ..) => Mismatch::OtherTier { setting, role: store.role.name() },
+        _ => Mismatch::Occupied(setting),
+    }
 }
 
 /// Names the store that replaces another. The name differs, so that `store.replace` takes effect only once.

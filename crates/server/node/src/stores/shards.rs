@@ -230,9 +230,10 @@ impl RemoteStores for Stores {
             && !class.has_replicas()
         {
             let driver = match self.bundling.get(url) {
-                Some(bundling) => {
-                    bundling.unchained_driver(shard).await.map_err(|error| RecoveryError::Remote(error.0))?
-                }
+                Some(bundling) => bundling
+                    .unchained_driver(shard)
+                    .await
+                    .map_err(|error| RecoveryError::Remote(error.to_string()))?,
                 None => self.backends[url].driver(shard),
             };
             remains = Some(Arc::new(self.remote_shard(shard, driver, &*self.backends[url])));

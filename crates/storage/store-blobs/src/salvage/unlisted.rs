@@ -6,7 +6,7 @@ use std::{cmp::Reverse, collections::BTreeMap, ops::Range};
 use bytes::Bytes;
 use klamm_model::{Epoch, PartitionId, Slot};
 use klamm_store::{
-    BatchAt, Blobs, Key, Listing, Name, SegmentError, SegmentId, SegmentInfo,
+    BatchAt, Blobs, Key, Listing, Name, SegmentId, SegmentInfo, StorageError,
     entry::{HEADER_BYTES, PAYLOAD_BYTES_MAX},
     index::{decode_blocks, encode_blocks},
 };
@@ -50,7 +50,7 @@ impl RemoteShard {
     ///
     /// # Errors
     /// If the store fails.
-    pub async fn has_remains(&self) -> Result<bool, SegmentError> {
+    pub async fn has_remains(&self) -> Result<bool, StorageError> {
         Ok(!self.list_entries().await?.is_empty()
             || !self.list_blobs(&*self.log, "segments").await?.is_empty())
     }
@@ -59,9 +59,9 @@ impl RemoteShard {
     ///
     /// # Errors
     /// If the store fails.
-    pub async fn list_entries(&self) -> Result<Vec<Key>, SegmentError> {
+    pub async fn list_entries(&self) -> Result<Vec<Key>, StorageError> {
         let names = self.driver.list(Listing::EntriesFrom(Key { epoch: Epoch(0), slot: Slot(0) })).await;
-        let names = names.map_err(|error| SegmentError::Io(error.0))?;
+        let names = names.map_err(StorageError::no_response)?;
         Ok(names
             .into_iter()
             .filter_map(|name| if let Name::Entry(key) = name { Some(key) } else { None })
@@ -72,7 +72,7 @@ impl RemoteShard {
         &self,
         blobs: &dyn Blobs,
         folder: &str,
-    ) -> Result<BTreeMap<BlobName, u64>, SegmentError> {
+    ) -> Result<BTreeMap<BlobName, u64>, StorageError> {
         let all = blobs.list(&format!("{}/{folder}", self.folder)).await.map_err(io)?;
         Ok(all.iter().filter_map(|blob| Some((BlobName::parse_path(&blob.name)?, blob.bytes))).collect())
     }
@@ -83,7 +83,7 @@ impl RemoteShard {
         mut covered: CoveredSlots,
         is_wanted: &(dyn Fn(&Range<Slot>) -> bool + Sync),
         parse: BatchParser,
-    ) -> Result<(Epoch, Vec<String>), SegmentError> {
+    ) -> Result<(Epoch, Vec<String>), StorageError> {
         let mut parts = self.list_blobs(&*self.log, "segments").await?;
         let entry_bytes_max = (HEADER_BYTES + PAYLOAD_BYTES_MAX) as u64;
         parts.extend(
@@ -118,7 +118,7 @@ impl RemoteShard {
         name: &BlobName,
         candidates: &BTreeMap<BlobName, u64>,
         parse: BatchParser,
-    ) -> Result<Option<StoredSegment>, SegmentError> {
+    ) -> Result<Option<StoredSegment>, StorageError> {
         let id = SegmentId { first: Slot(name.first), generation: 1 };
         let index = self.index.get(&self.index_name(name)).await.map_err(io)?.unwrap_or_default();
         let Some(mut batches) = decode_blocks(id, &index) else { return Ok(None) };

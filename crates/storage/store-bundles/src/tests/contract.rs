@@ -1,7 +1,7 @@
 //! Runs the backend suite against both drivers. Its puts pass no gate, so they are direct; with a budget, they carry links.
 
 use klamm_store::{
-    DriverError, PutError, Value, flatten,
+    PutError, StorageError, Value, flatten,
     suite::{self, Harness, SHARD},
 };
 
@@ -83,16 +83,16 @@ impl Driver for ComparingStore {
     async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
         self.0.put(name, value, written).await
     }
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+    async fn get(&self, name: Name) -> Result<Option<Value>, StorageError> {
         self.0.get(name).await
     }
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         self.0.list(listing).await
     }
-    async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
+    async fn delete(&self, names: &[Name]) -> Result<(), StorageError> {
         self.0.delete(names).await
     }
-    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
+    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, StorageError> {
         Ok(self.0.get(name).await?.is_some_and(|value| flatten(value).starts_with(prefix)))
     }
 }

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_env::{File, OpenMode};
 use klamm_model::PartitionId;
-use klamm_store::{BatchAt, Extent, MergeSink, Place, SegmentError, SegmentId, index::encode_blocks};
+use klamm_store::{BatchAt, Extent, MergeSink, Place, SegmentId, StorageError, index::encode_blocks};
 
 use super::{MergeGuard, MergePurpose, REORDER_STEP_BYTES, REORDER_STEP_PAUSE, require_ample_space};
 use crate::{error::is_disk_full, format::name::FileId, shared::Shared};
@@ -40,7 +40,7 @@ impl MergeWriter {
         shared: &Arc<Shared>,
         id: SegmentId,
         purpose: MergePurpose,
-    ) -> Result<Self, SegmentError> {
+    ) -> Result<Self, StorageError> {
         let (shared, path) = (Arc::clone(shared), shared.journal_dir().join(TEMPORARY_FILE));
         let created = async {
             shared.disk.remove(&path).await?; // left by an interrupted merge
@@ -48,7 +48,7 @@ impl MergeWriter {
         };
         let file = created
             .await
-            .map_err(|error| SegmentError::Io(format!("cannot make {}: {error}", path.display())))?;
+            .map_err(|error| StorageError::no_response(format!("cannot make {}: {error}", path.display())))?;
         Ok(Self {
             shared,
             id,
@@ -73,18 +73,18 @@ impl MergeWriter {
     }
 
     /// Converts a write or sync error. A full disk is only reported to the caller; any other error also stops the process.
-    fn handle_write_error(&self, error: &io::Error) -> SegmentError {
+    fn handle_write_error(&self, error: &io::Error) -> StorageError {
         let message = format!("cannot write {}: {error}", self.path.display());
         if is_disk_full(error) {
-            return SegmentError::Io(format!(
+            return StorageError::no_response(format!(
                 "{message}; merging needs space for the retained records, and will be retried"
             ));
         }
         self.shared.stop_with_fatal_error(message.clone());
-        SegmentError::Io(message)
+        StorageError::no_response(message)
     }
 
-    pub(super) async fn write(&mut self, bytes: &[u8]) -> Result<(), SegmentError> {
+    pub(super) async fn write(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
         for piece in bytes.chunks(INDEX_BYTES_PER_YIELD) {
             let written = self.file.write_at(self.end, &mut [IoSlice::new(piece)]);
             written.map_err(|error| self.handle_write_error(&error))?;
@@ -93,7 +93,7 @@ impl MergeWriter {
         Ok(())
     }
 
-    async fn record_write_and_throttle(&mut self, bytes: usize) -> Result<(), SegmentError> {
+    async fn record_write_and_throttle(&mut self, bytes: usize) -> Result<(), StorageError> {
         self.end += bytes as u64;
         self.shared.options.consumed(bytes as u64);
         if self.purpose == MergePurpose::Reorder && self.end - self.synced >= REORDER_STEP_BYTES {
@@ -107,14 +107,14 @@ impl MergeWriter {
         Ok(())
     }
 
-    async fn sync(&mut self) -> Result<(), SegmentError> {
+    async fn sync(&mut self) -> Result<(), StorageError> {
         self.file.sync_data().await.map_err(|error| self.handle_write_error(&error))?;
         self.synced = self.end;
         Ok(())
     }
 
     /// Writes the index block of the current partition.
-    pub(super) async fn write_partition_index_block(&mut self) -> Result<(), SegmentError> {
+    pub(super) async fn write_partition_index_block(&mut self) -> Result<(), StorageError> {
         let run = std::mem::take(&mut self.run);
         let (block, extents) = encode_blocks(self.end, &run);
         self.directory.extend(extents);
@@ -127,15 +127,15 @@ impl MergeWriter {
         name: FileId,
         guard: MergeGuard,
         register: impl FnOnce(&Shared) + Send + 'static,
-    ) -> Result<(), SegmentError> {
+    ) -> Result<(), StorageError> {
         let committed = tokio::spawn(async move {
             let (_guard, shared) = (guard, Arc::clone(&self.shared));
             self.sync_and_rename(name).await.map(|()| register(&shared))
         });
-        committed.await.unwrap_or_else(|_| Err(SegmentError::Io("the store is closed".to_owned())))
+        committed.await.unwrap_or_else(|_| Err(StorageError::no_response("the store is closed")))
     }
 
-    async fn sync_and_rename(mut self, name: FileId) -> Result<(), SegmentError> {
+    async fn sync_and_rename(mut self, name: FileId) -> Result<(), StorageError> {
         if let Err(error) = self.sync().await {
             self.remove().await;
             return Err(error);
@@ -170,7 +170,7 @@ impl MergeSink for MergeWriter {
         partition: PartitionId,
         batches: &[BatchAt],
         values: Vec<Bytes>,
-    ) -> Result<(), SegmentError> {
+    ) -> Result<(), StorageError> {
         if self.run.last().is_some_and(|(last, _)| *last != partition) {
             self.write_partition_index_block().await?;
         }

@@ -19,7 +19,8 @@ use bytes::Bytes;
 use klamm_env::{Disk, File, FolderLock, OpenMode, OsDisk};
 use klamm_model::{PartitionId, Slot, TopicId};
 use klamm_store::{
-    BatchAt, BatchTime, Merge, MergeKind, Place, SegmentError, SegmentId, SegmentInfo, Segments, flatten,
+    BatchAt, BatchTime, Item, Merge, MergeKind, Place, SegmentId, SegmentInfo, Segments, StorageError,
+    flatten,
 };
 use klamm_store_file::{FileStore, OpenedStore};
 use parking_lot::Mutex;
@@ -295,7 +296,10 @@ async fn merge_on_a_full_disk_fails_without_side_effects() {
     let before = journal_file_names(&temp);
     state.full.store(true, Ordering::Relaxed);
     let refused = opened.files.merge(&merge(&infos), MergeKind::Copy).await;
-    assert!(matches!(&refused, Err(SegmentError::Io(what)) if what.contains("merge.tmp")), "{refused:?}");
+    assert!(
+        matches!(&refused, Err(StorageError::Unavailable(what)) if what.contains("merge.tmp")),
+        "{refused:?}"
+    );
     assert_eq!(journal_file_names(&temp), before);
     state.full.store(false, Ordering::Relaxed);
     // The disk fills up while the merged file is being written.
@@ -310,7 +314,7 @@ async fn merge_on_a_full_disk_fails_without_side_effects() {
     };
     let merge = merge(&infos);
     let (refused, ()) = tokio::join!(opened.files.merge(&merge, MergeKind::Copy), full_later);
-    assert!(matches!(&refused, Err(SegmentError::Io(_))), "{refused:?}");
+    assert!(matches!(&refused, Err(StorageError::Unavailable(_))), "{refused:?}");
     assert_eq!(journal_file_names(&temp), before);
     state.full.store(false, Ordering::Relaxed);
     opened.files.merge(&merge, MergeKind::Copy).await.unwrap().unwrap();
@@ -422,13 +426,13 @@ async fn damaged_and_foreign_segments_are_refused() {
     let opened = temp.open().await;
     assert_eq!((opened.report.replaced, journal_file_names(&temp).len()), (3, 2));
     let read = opened.files.index(id, &info.extents[1]).await;
-    assert!(matches!(&read, Err(SegmentError::Damaged { id: bad, .. }) if *bad == id), "{read:?}");
+    assert!(matches!(&read, Err(StorageError::Damaged(Item::Segment(bad), _)) if *bad == id), "{read:?}");
     opened.files.close().await;
     bytes[at - 10] ^= 1;
     std::fs::write(&path, &bytes).unwrap();
     let opened = temp.open().await;
     let list = Segments::list(&*opened.files).await;
-    assert!(matches!(&list, Err(SegmentError::Damaged { id: bad, .. }) if *bad == id), "{list:?}");
+    assert!(matches!(&list, Err(StorageError::Damaged(Item::Segment(bad), _)) if *bad == id), "{list:?}");
     opened.files.close().await;
 }
 
@@ -453,7 +457,10 @@ async fn segment_of_the_highest_generation_is_not_merged() {
     let id = SegmentId { first: Slot(0), generation: u32::MAX };
     assert_eq!(forged[0].id, id);
     let refused = opened.files.merge(&merge(&forged[..1]), MergeKind::Copy).await;
-    assert!(matches!(&refused, Err(SegmentError::Damaged { id: bad, .. }) if *bad == id), "{refused:?}");
+    assert!(
+        matches!(&refused, Err(StorageError::Damaged(Item::Segment(bad), _)) if *bad == id),
+        "{refused:?}"
+    );
     assert_eq!(Segments::list(&*opened.files).await.unwrap(), forged, "it can be read as before");
     opened.files.close().await;
 }

@@ -6,9 +6,7 @@ use std::{
 };
 
 use klamm_model::Slot;
-use klamm_store::{
-    Driver, Name, PutError, SegmentError, SegmentId, Segments, SnapshotError, Snapshots, Written,
-};
+use klamm_store::{Driver, Item, Name, PutError, SegmentId, Segments, Snapshots, StorageError, Written};
 use tokio::sync::Semaphore;
 
 use crate::{
@@ -86,11 +84,14 @@ async fn a_directory_that_cannot_be_read_is_damage() {
     let (opened, faults) = reopen(&temp).await;
     faults.open_error.store(EMFILE, Ordering::Relaxed);
     let scarce = Segments::list(&*opened.files).await;
-    assert!(matches!(&scarce, Err(SegmentError::Io(what)) if what.contains(".log")), "{scarce:?}");
+    assert!(matches!(&scarce, Err(StorageError::Unavailable(what)) if what.contains(".log")), "{scarce:?}");
     let is_damage = async || {
         let list = Segments::list(&*opened.files).await;
         let named = |id: &SegmentId, what: &String| *id == info.id && what.contains(".log");
-        assert!(matches!(&list, Err(SegmentError::Damaged { id, what }) if named(id, what)), "{list:?}");
+        assert!(
+            matches!(&list, Err(StorageError::Damaged(Item::Segment(id), what)) if named(id, what)),
+            "{list:?}"
+        );
     };
     faults.open_error.store(EIO, Ordering::Relaxed);
     is_damage().await;
@@ -110,13 +111,19 @@ async fn a_snapshot_that_cannot_be_opened_now_is_neither_damaged_nor_missing() {
     store.put("chunk", "bytes".into()).await.unwrap();
     faults.open_error.store(EMFILE, Ordering::Relaxed);
     let scarce = store.get("chunk").await;
-    assert!(matches!(&scarce, Err(SnapshotError::Io { name, .. }) if name == "chunk"), "{scarce:?}");
+    assert!(
+        matches!(&scarce, Err(StorageError::Unavailable(what)) if what.starts_with("snapshot chunk chunk:")),
+        "{scarce:?}"
+    );
     faults.open_error.store(EIO, Ordering::Relaxed);
     let damaged = store.get("chunk").await;
-    assert!(matches!(&damaged, Err(SnapshotError::Damaged { name, .. }) if name == "chunk"), "{damaged:?}");
+    assert!(
+        matches!(&damaged, Err(StorageError::Damaged(Item::Chunk(name), _)) if name == "chunk"),
+        "{damaged:?}"
+    );
     faults.open_error.store(0, Ordering::Relaxed);
     assert_eq!(store.get("chunk").await.unwrap(), "bytes");
-    assert_eq!(store.get("other").await, Err(SnapshotError::Missing("other".to_owned())));
+    assert_eq!(store.get("other").await, Err(StorageError::Absent(Item::Chunk("other".to_owned()))));
     opened.files.close().await;
 }
 
@@ -128,7 +135,7 @@ async fn check_entries_land_in_the_right_files(store: &klamm_store_file::FileSto
     // A store that has just found the disk full rejects the roll immediately, and retries the allocation in the background.
     let rolls = async {
         while let Err(error) = store.roll(Slot(slot + 1)).await {
-            assert!(matches!(error, SegmentError::Full(_)), "{error:?}");
+            assert!(matches!(error, StorageError::Full(_)), "{error:?}");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
@@ -158,7 +165,7 @@ async fn a_roll_behind_a_put_that_found_no_space_is_refused_with_it() {
     assert!(poll_once(&mut last).await.is_none());
     assert!(matches!(refused.await, Err(PutError::Refused(_))));
     let roll = roll.await;
-    assert!(matches!(roll, Err(SegmentError::Io(_))), "{roll:?}");
+    assert!(matches!(roll, Err(StorageError::Unavailable(_))), "{roll:?}");
     assert!(matches!(last.await, Err(PutError::Refused(_))), "its slot would be after a hole");
     check_entries_land_in_the_right_files(store, &temp, 0).await;
     assert!(messages.lock().is_empty(), "nothing of it is fatal");
@@ -204,7 +211,7 @@ async fn roll_right_after_a_partial_write_is_refused() {
     let refused = put(store, &entry(1, 1, &[1; 300])).await;
     assert!(matches!(refused, Err(PutError::Refused(_))), "{refused:?}");
     let roll = store.roll(Slot(4)).await;
-    assert!(matches!(roll, Err(SegmentError::Io(_))), "{roll:?}");
+    assert!(matches!(roll, Err(StorageError::Unavailable(_))), "{roll:?}");
     check_entries_land_in_the_right_files(store, &temp, 0).await;
     assert!(messages.lock().is_empty(), "nothing of it is fatal");
     opened.files.close().await;
@@ -222,13 +229,13 @@ async fn a_roll_right_after_a_put_that_found_no_space_is_refused_though_there_is
     let rolls = async {
         loop {
             match store.roll(Slot(2)).await {
-                Err(SegmentError::Full(_)) => tokio::time::sleep(Duration::from_millis(5)).await,
+                Err(StorageError::Full(_)) => tokio::time::sleep(Duration::from_millis(5)).await,
                 roll => return roll,
             }
         }
     };
     let roll = tokio::time::timeout(Duration::from_secs(20), rolls).await.expect("there is space again");
-    assert!(matches!(roll, Err(SegmentError::Io(_))), "{roll:?}");
+    assert!(matches!(roll, Err(StorageError::Unavailable(_))), "{roll:?}");
     check_entries_land_in_the_right_files(store, &temp, 0).await;
     assert!(messages.lock().is_empty(), "nothing of it is fatal");
     opened.files.close().await;

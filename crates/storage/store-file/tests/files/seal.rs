@@ -5,7 +5,7 @@ use std::{pin::Pin, sync::Arc};
 use futures_util::future::join_all;
 use klamm_model::{PartitionId, Slot, TopicId};
 use klamm_store::{
-    BatchAt, BatchTime, Place, SegmentError, SegmentId, SegmentInfo, Segments, Snapshots, flatten,
+    BatchAt, BatchTime, Item, Place, SegmentId, SegmentInfo, Segments, Snapshots, StorageError, flatten,
 };
 use klamm_store_file::FileStore;
 
@@ -93,7 +93,7 @@ async fn sealed_files_are_read_back() {
     store.roll(Slot(150)).await.unwrap();
     assert_eq!(store.unsealed(), [Slot(0)..Slot(100), Slot(100)..Slot(150)]);
     let invalid = store.seal(Slot(0)..Slot(150), Vec::new()).await;
-    assert!(matches!(invalid, Err(SegmentError::Io(_))), "{invalid:?}");
+    assert!(matches!(invalid, Err(StorageError::Unavailable(_))), "{invalid:?}");
     let mut infos = vec![store.seal(Slot(0)..Slot(100), first).await.unwrap()];
     assert_eq!(store.unsealed(), [Slot(100)..Slot(150)]);
     infos.push(store.seal(Slot(100)..Slot(150), second).await.unwrap());
@@ -122,17 +122,20 @@ async fn segments_are_deleted_only_below_the_head() {
     store.roll(Slot(20)).await.unwrap();
     let info = store.seal(Slot(0)..Slot(20), batches).await.unwrap();
     fill(store, 20..30).await;
-    assert!(matches!(Segments::delete(&**store, info.id).await, Err(SegmentError::Io(_))));
+    assert!(matches!(Segments::delete(&**store, info.id).await, Err(StorageError::Unavailable(_))));
     put_head(store, 20).await.unwrap();
     check_segment(store, &info).await;
     let index = store.index(info.id, &info.extents[0]).await.unwrap();
     Segments::delete(&**store, info.id).await.unwrap();
     Segments::delete(&**store, info.id).await.unwrap();
-    assert_eq!(store.index(info.id, &info.extents[0]).await, Err(SegmentError::Gone(info.id)));
-    assert_eq!(store.read(&index).await, Err(SegmentError::Gone(info.id)));
+    assert_eq!(
+        store.index(info.id, &info.extents[0]).await,
+        Err(StorageError::Absent(Item::Segment(info.id)))
+    );
+    assert_eq!(store.read(&index).await, Err(StorageError::Absent(Item::Segment(info.id))));
     let journal = Place::Journal { key: key(1, 3), at: 0 };
     let read = store.read(&[BatchAt { place: journal, ..index[0] }]).await;
-    assert_eq!(read, Err(SegmentError::Gone(SegmentId::sealed(Slot(3)))));
+    assert_eq!(read, Err(StorageError::Absent(Item::Segment(SegmentId::sealed(Slot(3))))));
     assert_eq!((Segments::list(&**store).await.unwrap().len(), temp.logs().len()), (0, 1));
     opened.files.close().await;
     let opened = temp.open().await;
@@ -199,7 +202,10 @@ async fn damaged_index_is_reported() {
     opened.files.index(info.id, &info.extents[0]).await.unwrap();
     let read = opened.files.index(info.id, &info.extents[1]).await;
     assert!(
-        matches!(read, Err(SegmentError::Damaged { id: SegmentId { first: Slot(0), generation: 0 }, .. })),
+        matches!(
+            read,
+            Err(StorageError::Damaged(Item::Segment(SegmentId { first: Slot(0), generation: 0 }), _))
+        ),
         "{read:?}"
     );
     opened.files.close().await;
@@ -210,7 +216,10 @@ async fn damaged_index_is_reported() {
     let opened = temp.open().await;
     let list = Segments::list(&*opened.files).await;
     assert!(
-        matches!(list, Err(SegmentError::Damaged { id: SegmentId { first: Slot(0), generation: 0 }, .. })),
+        matches!(
+            list,
+            Err(StorageError::Damaged(Item::Segment(SegmentId { first: Slot(0), generation: 0 }), _))
+        ),
         "{list:?}"
     );
     // An invalid trailer means that the file is sealed again, unless the journal was trimmed above it: then it is damage.
@@ -284,7 +293,7 @@ async fn reads_succeed_while_files_grow_roll_and_are_deleted() {
                                 }
                                 reads += 1;
                             }
-                            Err(SegmentError::Gone(_)) => {}
+                            Err(StorageError::Absent(_)) => {}
                             Err(error) => panic!("{error}"),
                         }
                     }

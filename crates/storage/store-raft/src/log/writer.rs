@@ -7,7 +7,7 @@ use std::{io, ops::ControlFlow, sync::Arc, time::Duration};
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesOrdered};
 use klamm_env::{Backoff, watch};
 use klamm_model::Slot;
-use klamm_store::{AppendError, Entry, Journal, SegmentError, ShardStore, Written};
+use klamm_store::{AppendError, Entry, Journal, ShardStore, StorageError, Written};
 use tokio::{sync::mpsc, time::sleep};
 
 use super::DurableCallback;
@@ -26,7 +26,7 @@ pub(super) enum WriterJob {
 
 enum JobCompletion {
     Appended(Slot, Result<(), AppendError>, DurableCallback),
-    Rolled(Result<(), SegmentError>),
+    Rolled(Result<(), StorageError>),
 }
 
 /// Runs jobs until the queue is closed, or until the log is fenced. All slots below `durable` are synced.

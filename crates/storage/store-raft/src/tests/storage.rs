@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_env::Env;
 use klamm_model::Slot;
-use klamm_store::{AppendError, Entry, Head, Journal, ReadError, Tail, TrimError, Written, flatten};
+use klamm_store::{AppendError, Entry, Head, Journal, StorageError, Tail, Written, flatten};
 use klamm_store_file::FileStore;
 use klamm_testing::TempDir;
 use openraft::RaftSnapshotBuilder as _;
@@ -38,20 +38,20 @@ impl Journal for CountingJournal {
         self.0.append(entry, written).await
     }
 
-    async fn read(&self, from: Slot, bytes_max: usize) -> Result<Vec<Entry>, ReadError> {
+    async fn read(&self, from: Slot, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
         self.1.fetch_add(1, Ordering::Relaxed);
         self.0.read(from, bytes_max).await
     }
 
-    async fn tail(&self) -> Result<Tail, ReadError> {
+    async fn tail(&self) -> Result<Tail, StorageError> {
         self.0.tail().await
     }
 
-    async fn head(&self) -> Result<Option<Head>, ReadError> {
+    async fn head(&self) -> Result<Option<Head>, StorageError> {
         self.0.head().await
     }
 
-    async fn trim(&self, head: Head) -> Result<(), TrimError> {
+    async fn trim(&self, head: Head) -> Result<(), StorageError> {
         self.0.trim(head).await
     }
 }

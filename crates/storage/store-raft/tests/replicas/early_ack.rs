@@ -14,8 +14,8 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{
-    AppendError, Driver, Entry, EntryHash, EntryKind, Head, Header, Journal, Key, Name, Nonce, ReadError,
-    Tail, TrimError, Written, entry::crc32c,
+    AppendError, Driver, Entry, EntryHash, EntryKind, Head, Header, Journal, Key, Name, Nonce, StorageError,
+    Tail, Written, entry::crc32c,
 };
 use tokio::{
     sync::{RwLock, oneshot},
@@ -43,21 +43,21 @@ impl Journal for GatedJournal {
         appended
     }
 
-    async fn read(&self, from: Slot, bytes_max: usize) -> Result<Vec<Entry>, ReadError> {
+    async fn read(&self, from: Slot, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
         let entries = self.0.read(from, bytes_max).await?;
         self.2.fetch_add(entries.iter().map(|entry| entry.header.payload_bytes).sum(), Ordering::Relaxed);
         Ok(entries)
     }
 
-    async fn tail(&self) -> Result<Tail, ReadError> {
+    async fn tail(&self) -> Result<Tail, StorageError> {
         self.0.tail().await
     }
 
-    async fn head(&self) -> Result<Option<Head>, ReadError> {
+    async fn head(&self) -> Result<Option<Head>, StorageError> {
         self.0.head().await
     }
 
-    async fn trim(&self, head: Head) -> Result<(), TrimError> {
+    async fn trim(&self, head: Head) -> Result<(), StorageError> {
         self.0.trim(head).await
     }
 }

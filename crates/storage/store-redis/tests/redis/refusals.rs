@@ -80,7 +80,7 @@ async fn each_connection_checks_the_settings() {
     run(&server, &["CONFIG", "SET", "appendfsync", "no"]);
     run(&server, &["CLIENT", "KILL", "TYPE", "normal"]);
     let error = store.blobs().list("a").await.unwrap_err();
-    assert!(error.0.contains("appendfsync"), "{error}");
+    assert!(error.to_string().contains("appendfsync"), "{error}");
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::{BlobError, BlobInfo, Blobs, PutError, Value, flatten};
+use crate::{BlobInfo, Blobs, PutError, StorageError, Value, flatten};
 
 /// A blob store in one process's memory.
 #[derive(Debug, Default)]
@@ -14,7 +14,7 @@ pub struct MemoryBlobs(Mutex<BTreeMap<String, Bytes>>);
 
 #[async_trait]
 impl Blobs for MemoryBlobs {
-    async fn put(&self, name: &str, value: Value) -> Result<(), BlobError> {
+    async fn put(&self, name: &str, value: Value) -> Result<(), StorageError> {
         self.0.lock().insert(name.to_owned(), flatten(value));
         Ok(())
     }
@@ -32,11 +32,11 @@ impl Blobs for MemoryBlobs {
         Ok(())
     }
 
-    async fn get(&self, name: &str) -> Result<Option<Bytes>, BlobError> {
+    async fn get(&self, name: &str) -> Result<Option<Bytes>, StorageError> {
         Ok(self.0.lock().get(name).cloned())
     }
 
-    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError> {
+    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, StorageError> {
         let value = self.0.lock().get(name).cloned();
         Ok(value.map(|value| {
             let end = (range.end as usize).min(value.len());
@@ -44,7 +44,7 @@ impl Blobs for MemoryBlobs {
         }))
     }
 
-    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, BlobError> {
+    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, StorageError> {
         let folder = format!("{folder}/");
         let values = self.0.lock();
         let in_folder = values.range(folder.clone()..).take_while(|(name, _)| name.starts_with(&folder));
@@ -53,7 +53,7 @@ impl Blobs for MemoryBlobs {
             .collect())
     }
 
-    async fn delete(&self, names: &[String]) -> Result<(), BlobError> {
+    async fn delete(&self, names: &[String]) -> Result<(), StorageError> {
         let mut values = self.0.lock();
         names.iter().for_each(|name| drop(values.remove(name)));
         Ok(())

@@ -9,7 +9,7 @@ use super::{
     Harness, open,
     owner::{Owner, claim, describe, key},
 };
-use crate::{AcquireError, Carrier, Driver, EntryHash, Journal, Name, ReadError, Written};
+use crate::{AcquireError, Carrier, Driver, EntryHash, Item, Journal, Name, StorageError, Written};
 
 /// Writes the journal `T1 a b T2 c d`, whose last slot is 5.
 async fn write_journal<H: Harness>(harness: &H) -> (Arc<Carrier<H::Driver>>, Owner) {
@@ -34,10 +34,12 @@ async fn assert_damage_detected<H: Harness>(harness: &H, slot: u64) {
     }
     let journal = open(harness).await;
     let tail = journal.tail().await;
-    let Err(ReadError::Damaged { slot: at, what }) = tail else { panic!("no damage noticed: {tail:?}") };
+    let Err(StorageError::Damaged(Item::Slot(at), what)) = tail else {
+        panic!("no damage noticed: {tail:?}")
+    };
     assert_eq!(at, Slot(slot), "{what}");
     let taken = Owner::try_take_over(&*journal, claim(9, 0)).await.map(|_| ());
-    assert!(matches!(taken, Err(AcquireError::Read(ReadError::Damaged { .. }))), "{taken:?}");
+    assert!(matches!(taken, Err(AcquireError::Read(StorageError::Damaged(..)))), "{taken:?}");
 }
 
 pub(super) async fn broken_chain_halts<H: Harness>(harness: H) {
@@ -46,9 +48,9 @@ pub(super) async fn broken_chain_halts<H: Harness>(harness: H) {
     let entry = owner.records("of another history");
     harness.handle().await.put(Name::Entry(key(2, 6)), entry.encode(), Written::ignore()).await.unwrap();
     let tail = journal.tail().await;
-    assert!(matches!(tail, Err(ReadError::Damaged { slot: Slot(6), .. })), "{tail:?}");
+    assert!(matches!(tail, Err(StorageError::Damaged(Item::Slot(Slot(6)), _))), "{tail:?}");
     let taken = Owner::try_take_over(&*journal, claim(9, 0)).await.map(|_| ());
-    assert!(matches!(taken, Err(AcquireError::Read(ReadError::Damaged { .. }))), "{taken:?}");
+    assert!(matches!(taken, Err(AcquireError::Read(StorageError::Damaged(..)))), "{taken:?}");
     assert!(journal.read(Slot(5), 1 << 20).await.is_err(), "a read does not pass over it either");
 }
 

@@ -16,7 +16,7 @@ use super::{
     run_scenario,
 };
 use crate::{
-    AppendError, Driver, DriverError, Journal, Listing, Name, PutError, Value, Written, flatten,
+    AppendError, Driver, Journal, Listing, Name, PutError, StorageError, Value, Written, flatten,
     memory::MemoryStore,
 };
 
@@ -67,22 +67,22 @@ impl Driver for SimulatedPrimary {
         Err(PutError::Unknown(STANDBY_DOWN_MESSAGE.to_owned()))
     }
 
-    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
+    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, StorageError> {
         if !self.replicates().await {
-            return Err(DriverError(STANDBY_DOWN_MESSAGE.to_owned()));
+            return Err(StorageError::Unavailable(STANDBY_DOWN_MESSAGE.to_owned()));
         }
         Ok(self.visible.get(name).await?.is_some_and(|value| flatten(value).starts_with(prefix)))
     }
 
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+    async fn get(&self, name: Name) -> Result<Option<Value>, StorageError> {
         self.visible.get(name).await
     }
 
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         self.visible.list(listing).await
     }
 
-    async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
+    async fn delete(&self, names: &[Name]) -> Result<(), StorageError> {
         self.visible.delete(names).await
     }
 }

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::Yielder;
-use crate::{Driver, DriverError, Listing, Name, PutError, Value, Written};
+use crate::{Driver, Listing, Name, PutError, StorageError, Value, Written};
 
 /// A call of one of the driver's methods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -155,10 +155,10 @@ impl<D: Driver + ?Sized> Held<D> {
         Some(receiver)
     }
 
-    async fn wait_if_held(&self, op: Op) -> Result<(), DriverError> {
+    async fn wait_if_held(&self, op: Op) -> Result<(), StorageError> {
         match self.hold_if_matching(op, &Vec::new()) {
             Some(released) => match released.await {
-                Ok(Err(error)) => Err(DriverError(error.to_string())),
+                Ok(Err(error)) => Err(StorageError::Unavailable(error.to_string())),
                 _ => Ok(()),
             },
             None => Ok(()),
@@ -175,22 +175,22 @@ impl<D: Driver + ?Sized> Driver for Held<D> {
         }
     }
 
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+    async fn get(&self, name: Name) -> Result<Option<Value>, StorageError> {
         self.wait_if_held(Op::Get(name)).await?;
         self.driver.get(name).await
     }
 
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         self.wait_if_held(Op::List(listing)).await?;
         self.driver.list(listing).await
     }
 
-    async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
+    async fn delete(&self, names: &[Name]) -> Result<(), StorageError> {
         self.wait_if_held(Op::Delete).await?;
         self.driver.delete(names).await
     }
 
-    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
+    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, StorageError> {
         self.driver.confirm(name, prefix).await
     }
 
@@ -260,7 +260,7 @@ impl<D: Driver + ?Sized> Driver for Lossy<D> {
         }
     }
 
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+    async fn get(&self, name: Name) -> Result<Option<Value>, StorageError> {
         let fails = {
             let mut script = self.script.lock();
             let fails = script.failing_gets > 0;
@@ -268,26 +268,26 @@ impl<D: Driver + ?Sized> Driver for Lossy<D> {
             fails
         };
         if fails {
-            return Err(DriverError("scripted get failure".to_owned()));
+            return Err(StorageError::Unavailable("scripted get failure".to_owned()));
         }
         self.driver.get(name).await
     }
 
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         self.driver.list(listing).await
     }
 
-    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
+    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, StorageError> {
         self.driver.confirm(name, prefix).await
     }
 
-    async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
+    async fn delete(&self, names: &[Name]) -> Result<(), StorageError> {
         let only = self.script.lock().delete_only.take();
         match only {
             None => self.driver.delete(names).await,
             Some(count) => {
                 self.driver.delete(&names[..count.min(names.len())]).await?;
-                Err(DriverError("scripted partial delete".to_owned()))
+                Err(StorageError::Unavailable("scripted partial delete".to_owned()))
             }
         }
     }

@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 
 use super::{Harness, SHARD};
 use crate::{
-    BatchAt, BatchTime, Driver, Entry, EntryHash, EntryKind, Header, Key, Listing, Merge, Name, Nonce, Place,
-    SegmentError, SegmentId, SegmentInfo, Segments, Written, entry::crc32c, flatten,
+    BatchAt, BatchTime, Driver, Entry, EntryHash, EntryKind, Header, Item, Key, Listing, Merge, Name, Nonce,
+    Place, SegmentId, SegmentInfo, Segments, StorageError, Written, entry::crc32c, flatten,
 };
 
 /// The number of slots in each file. Each slot has one batch of two offsets for every partition.
@@ -75,7 +75,7 @@ impl<H: Harness<Driver: Segments>> Fixture<H> {
     }
 
     /// Runs a merge, and then saves a checkpoint.
-    async fn run_merge(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
+    async fn run_merge(&self, merge: &Merge) -> Result<Option<SegmentInfo>, StorageError> {
         let merged = self.store.merge(merge, crate::MergeKind::Copy).await;
         let end = self.head.lock().0;
         self.checkpoint(end);
@@ -254,10 +254,10 @@ pub(super) async fn needed_is_kept_and_the_rest_goes<H: Harness<Driver: Segments
                     let gone = batch.segment().filter(|id| *id != last.id);
                     let read = files.store.read(&[*batch]).await;
                     assert_eq!(read.is_ok(), gone.is_none());
-                    assert_eq!(read.err(), gone.map(SegmentError::Gone));
+                    assert_eq!(read.err(), gone.map(|id| StorageError::Absent(Item::Segment(id))));
                 }
                 let index = files.store.index(files.infos[0].id, &files.infos[0].extents[0]).await;
-                assert_eq!(index, Err(SegmentError::Gone(files.infos[0].id)));
+                assert_eq!(index, Err(StorageError::Absent(Item::Segment(files.infos[0].id))));
             }
             _ => files = files.restart().await,
         }
@@ -300,7 +300,7 @@ pub(super) async fn what_the_journal_needs_is_refused<H: Harness<Driver: Segment
             files.trim(head).await;
         }
         let refused = files.run_merge(&merge).await;
-        assert!(matches!(refused, Err(SegmentError::Io(_))), "{refused:?}");
+        assert!(matches!(refused, Err(StorageError::Unavailable(_))), "{refused:?}");
         assert_eq!((files.list().await, files.store.replaced()), (files.infos.clone(), vec![]));
     }
     files.trim(30).await;
@@ -312,7 +312,7 @@ pub(super) async fn damage_is_not_copied<H: Harness<Driver: Segments>>(harness: 
     let mut merge = files.build_merge(&files.segment_ids(0..3), &[(1, 0), (2, 0)]);
     merge.check = refuses_offset_24;
     let refused = files.run_merge(&merge).await;
-    let Err(SegmentError::Damaged { id, what }) = refused else { panic!("{refused:?}") };
+    let Err(StorageError::Damaged(Item::Segment(id), what)) = refused else { panic!("{refused:?}") };
     assert_eq!(id, files.infos[1].id);
     assert!(what.contains("offset 24"), "{what}");
     assert_eq!((files.list().await, files.store.replaced()), (files.infos.clone(), vec![]));
@@ -394,7 +394,10 @@ pub(super) async fn over_a_gap<H: Harness<Driver: Segments>>(harness: H) {
     let bases: Vec<_> = files.batches(&[info], 1).await.iter().map(|batch| batch.base_offset).collect();
     assert_eq!(bases, (0..20).chain(60..80).step_by(2).collect::<Vec<_>>());
     let lost = files.build_merge(&[SegmentId::sealed(Slot(10))], &[(1, 0)]);
-    assert_eq!(files.run_merge(&lost).await, Err(SegmentError::Gone(SegmentId::sealed(Slot(10)))));
+    assert_eq!(
+        files.run_merge(&lost).await,
+        Err(StorageError::Absent(Item::Segment(SegmentId::sealed(Slot(10)))))
+    );
 }
 
 pub(super) async fn readers_race_with_merges<H: Harness<Driver: Segments>>(harness: H) {
@@ -418,7 +421,7 @@ pub(super) async fn readers_race_with_merges<H: Harness<Driver: Segments>>(harne
                                     }
                                     successes += 1;
                                 }
-                                Err(SegmentError::Gone(_)) => gone += 1,
+                                Err(StorageError::Absent(_)) => gone += 1,
                                 Err(error) => panic!("{error}"),
                             }
                         }

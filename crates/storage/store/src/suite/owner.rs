@@ -9,7 +9,7 @@ use klamm_model::{BrokerId, Epoch, Slot};
 use super::SHARD;
 use crate::{
     AcquireError, AppendError, Claim, Entry, EntryHash, EntryKind, Head, Header, Journal, Key, Nonce,
-    Ownership, ReadError, Tail, Written, acquire, entry::crc32c,
+    Ownership, StorageError, Tail, Written, acquire, entry::crc32c,
 };
 
 /// A simulated shard owner in one epoch. Its methods append one entry at a time; for pipelining, a test builds entries and appends them
@@ -141,7 +141,7 @@ pub(super) fn key(epoch: u32, slot: u64) -> Key {
 pub(super) async fn read_chain(
     journal: &dyn Journal,
     bytes_max: usize,
-) -> Result<(Tail, Vec<Entry>), ReadError> {
+) -> Result<(Tail, Vec<Entry>), StorageError> {
     let tail = journal.tail().await?;
     let mut next = tail.head.as_ref().map_or(Slot(0), |head| head.slot);
     let mut entries: Vec<Entry> = Vec::new();
@@ -168,7 +168,7 @@ pub(super) async fn read_chain(
 }
 
 /// Describes the journal in the module's text notation, such as `T1 a b`, or returns the read error.
-pub(super) async fn try_describe(journal: &dyn Journal) -> Result<String, ReadError> {
+pub(super) async fn try_describe(journal: &dyn Journal) -> Result<String, StorageError> {
     let (tail, entries) = read_chain(journal, 1 << 20).await?;
     let mut words: Vec<String> = tail.head.iter().map(|head| format!("@{}", head.slot)).collect();
     words.extend(entries.iter().map(|entry| {

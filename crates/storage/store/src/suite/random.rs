@@ -24,8 +24,8 @@ use super::{
     owner::{Owner, claim, head, read_chain},
 };
 use crate::{
-    AcquireError, AppendError, Carrier, Driver as _, EntryHash, EntryKind, Head, Header, Journal, ReadError,
-    Tail, TrimError, Written,
+    AcquireError, AppendError, Carrier, Driver as _, EntryHash, EntryKind, Head, Header, Journal,
+    StorageError, Tail, Written,
 };
 
 const BROKERS: usize = 3;
@@ -79,8 +79,8 @@ struct Broker<H: Harness> {
     /// This owner's acknowledged entries, starting with its Takeover. A trim picks its head marker from them.
     acknowledged_headers: Vec<Header>,
     /// The running scan, and the entries that were acknowledged when it started.
-    scan: Option<(AcknowledgedHashes, JoinHandle<Result<Tail, ReadError>>)>,
-    trim: Option<JoinHandle<Result<(), TrimError>>>,
+    scan: Option<(AcknowledgedHashes, JoinHandle<Result<Tail, StorageError>>)>,
+    trim: Option<JoinHandle<Result<(), StorageError>>>,
 }
 
 /// The test's global view of the run, which the brokers can't see.
@@ -207,7 +207,9 @@ impl<H: Harness> Broker<H> {
                 }
                 // Another broker won the race, or the store did not respond.
                 Err(
-                    AcquireError::Overtaken | AcquireError::Append(_) | AcquireError::Read(ReadError::Io(_)),
+                    AcquireError::Overtaken
+                    | AcquireError::Append(_)
+                    | AcquireError::Read(StorageError::Unavailable(_)),
                 ) => {}
                 Err(error @ AcquireError::Read(_)) => panic!("broker {id}: {error}"),
             }
@@ -234,7 +236,7 @@ impl<H: Harness> Broker<H> {
         if let Some((before, task)) = self.scan.take_if(|(_, task)| task.is_finished()) {
             match task.await.expect("no panic") {
                 Ok(tail) => oracle.assert_scan_valid(&tail, &before),
-                Err(ReadError::Io(_)) => {}
+                Err(StorageError::Unavailable(_)) => {}
                 Err(error) => panic!("broker {id}: {error}"),
             }
         }

@@ -16,7 +16,7 @@ use super::{
     journal_over,
     owner::{Owner, claim, read_chain},
 };
-use crate::{Driver, EntryHash, Journal, ReadError, Written};
+use crate::{Driver, EntryHash, Item, Journal, StorageError, Written};
 
 const IN_FLIGHT: usize = 16;
 
@@ -87,5 +87,5 @@ pub async fn old_state_is_noticed<D: Driver + ?Sized>(
     let appended = owner.try_append(&*journal, "e").await;
     assert!(matches!(appended, Ok(_) | Err(crate::AppendError::Io(..))), "{appended:?}");
     let tail = journal_over(driver).tail().await;
-    assert!(matches!(tail, Err(ReadError::Damaged { slot: Slot(3), .. })), "{tail:?}");
+    assert!(matches!(tail, Err(StorageError::Damaged(Item::Slot(Slot(3)), _))), "{tail:?}");
 }

@@ -9,7 +9,7 @@ use super::{
     owner::{Owner, claim, describe, key},
 };
 use crate::{
-    AcquireError, AppendError, Driver, Entry, Journal, Name, Nonce, PutError, ReadError, Tail, Written,
+    AcquireError, AppendError, Driver, Entry, Journal, Name, Nonce, PutError, StorageError, Tail, Written,
 };
 
 type AppendTask = tokio::task::JoinHandle<Result<(), AppendError>>;
@@ -124,7 +124,7 @@ pub(super) async fn scan_beside_the_own_takeover<H: Harness>(_: H) {
     }
 }
 
-fn spawn_scan(journal: &Arc<impl Journal>) -> tokio::task::JoinHandle<Result<Tail, ReadError>> {
+fn spawn_scan(journal: &Arc<impl Journal>) -> tokio::task::JoinHandle<Result<Tail, StorageError>> {
     let journal = Arc::clone(journal);
     tokio::spawn(async move { journal.tail().await })
 }

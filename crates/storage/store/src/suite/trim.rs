@@ -9,7 +9,7 @@ use super::{
     Harness, Held, Lossy, Op, journal_over, open,
     owner::{Owner, describe, head},
 };
-use crate::{AppendError, Carrier, Driver, Journal, Listing, Name, ReadError, Written};
+use crate::{AppendError, Carrier, Driver, Journal, Listing, Name, StorageError, Written};
 
 pub(super) async fn entries<H: Harness>(harness: &H) -> Vec<(u32, u64)> {
     let names = harness.handle().await.list(Listing::EntriesBelow(Slot(u64::MAX))).await.unwrap();
@@ -214,7 +214,7 @@ pub(super) async fn highest_marker_counts<H: Harness>(harness: H) {
     assert_eq!(journal.head().await.unwrap(), Some(head(&late, "late")));
 }
 
-/// A read below the head fails with `ReadError::Trimmed`.
+/// A read below the head fails with `StorageError::Trimmed`.
 pub(super) async fn trimmed_is_said<H: Harness>(harness: H) {
     let (journal, mut owner) = write_with_three_owners(&harness).await;
     let stale = open(&harness).await;
@@ -226,7 +226,7 @@ pub(super) async fn trimmed_is_said<H: Harness>(harness: H) {
     for (journal, slots) in [(&fresh, 0..7), (&stale, stale_slots), (&journal, 1..3)] {
         for slot in slots {
             let read = journal.read(Slot(slot), 1000).await;
-            assert_eq!(read, Err(ReadError::Trimmed { asked: Slot(slot), head: Slot(7) }));
+            assert_eq!(read, Err(StorageError::Trimmed { asked: Slot(slot), head: Slot(7) }));
         }
     }
 }

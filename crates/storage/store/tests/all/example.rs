@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use async_trait::async_trait;
 use klamm_model::ShardId;
 use klamm_store::{
-    Backend, Blobs, ConnectError, Driver, DriverError, Listing, Name, PutError, Value, Written,
+    Backend, Blobs, ConnectError, Driver, Listing, Name, PutError, StorageError, Value, Written,
     memory::MemoryBlobs,
     suite::{self, Harness},
 };
@@ -25,11 +25,11 @@ impl Driver for MapDriver {
         Ok(())
     }
 
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+    async fn get(&self, name: Name) -> Result<Option<Value>, StorageError> {
         Ok(self.0.lock().get(&name).cloned())
     }
 
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         let is_selected = |name: &Name| match (listing, name) {
             (Listing::Heads, Name::Head(_)) => true,
             (Listing::EntriesBelow(slot), Name::Entry(key)) => key.slot < slot,
@@ -39,7 +39,7 @@ impl Driver for MapDriver {
         Ok(self.0.lock().keys().copied().filter(is_selected).collect())
     }
 
-    async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
+    async fn delete(&self, names: &[Name]) -> Result<(), StorageError> {
         self.0.lock().retain(|name, _| !names.contains(name));
         Ok(())
     }

@@ -7,7 +7,7 @@ use std::sync::{
 
 use async_trait::async_trait;
 use klamm_store::{
-    Blobs, Driver, DriverError, Listing, Name, PutError, Value, Written, flatten,
+    Blobs, Driver, Listing, Name, PutError, StorageError, Value, Written, flatten,
     memory::{MemoryBlobs, MemoryStore},
     suite::{Harness, Held, Lossy, all_passed, failover_outcomes, outcomes},
 };
@@ -63,15 +63,15 @@ impl Driver for SlowStore {
         self.delay(200).await;
         Driver::put(&*self.0, name, value, written).await
     }
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+    async fn get(&self, name: Name) -> Result<Option<Value>, StorageError> {
         self.delay(4).await;
         Driver::get(&*self.0, name).await
     }
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         self.delay(4).await;
         Driver::list(&*self.0, listing).await
     }
-    async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
+    async fn delete(&self, names: &[Name]) -> Result<(), StorageError> {
         self.delay(4).await;
         Driver::delete(&*self.0, names).await
     }
@@ -127,13 +127,13 @@ impl Driver for Unconfirming {
     async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
         self.0.put(name, value, written).await
     }
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+    async fn get(&self, name: Name) -> Result<Option<Value>, StorageError> {
         self.0.get(name).await
     }
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         self.0.list(listing).await
     }
-    async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
+    async fn delete(&self, names: &[Name]) -> Result<(), StorageError> {
         self.0.delete(names).await
     }
 }

@@ -5,7 +5,7 @@ use std::{marker::PhantomData, sync::Arc};
 use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_store::{
-    Driver, DriverError, EntryKind, Header, Listing, Name, PutError, Value, Written, flatten,
+    Driver, EntryKind, Header, Listing, Name, PutError, StorageError, Value, Written, flatten,
     memory::MemoryStore,
     suite::{self, Harness, Outcome},
 };
@@ -16,13 +16,13 @@ trait Bug: Send + Sync + 'static {
     async fn put(store: &MemoryStore, name: Name, value: Value) -> Result<(), PutError> {
         Driver::put(store, name, value, Written::ignore()).await
     }
-    async fn get(store: &MemoryStore, name: Name) -> Result<Option<Value>, DriverError> {
+    async fn get(store: &MemoryStore, name: Name) -> Result<Option<Value>, StorageError> {
         Driver::get(store, name).await
     }
-    async fn list(store: &MemoryStore, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list(store: &MemoryStore, listing: Listing) -> Result<Vec<Name>, StorageError> {
         Driver::list(store, listing).await
     }
-    async fn delete(store: &MemoryStore, names: &[Name]) -> Result<(), DriverError> {
+    async fn delete(store: &MemoryStore, names: &[Name]) -> Result<(), StorageError> {
         Driver::delete(store, names).await
     }
 }
@@ -34,13 +34,13 @@ impl<B: Bug> Driver for Mutant<B> {
     async fn put(&self, name: Name, value: Value, _: Written) -> Result<(), PutError> {
         B::put(&self.0, name, value).await
     }
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+    async fn get(&self, name: Name) -> Result<Option<Value>, StorageError> {
         B::get(&self.0, name).await
     }
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         B::list(&self.0, listing).await
     }
-    async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
+    async fn delete(&self, names: &[Name]) -> Result<(), StorageError> {
         B::delete(&self.0, names).await
     }
 }
@@ -125,7 +125,7 @@ mutants! {
     }
     /// Listings are in reverse order.
     lists_backwards, ListsBackwards by ["basics::listings_are_sorted_and_exact", "trim::highest_marker_counts"] {
-        async fn list(store: &MemoryStore, listing: Listing) -> Result<Vec<Name>, DriverError> {
+        async fn list(store: &MemoryStore, listing: Listing) -> Result<Vec<Name>, StorageError> {
             let mut names = Driver::list(store, listing).await?;
             names.reverse();
             Ok(names)
@@ -135,7 +135,7 @@ mutants! {
     lists_the_last_epoch, ListsTheLastEpoch by [
         "basics::listings_are_sorted_and_exact", "trim::leftovers_of_fenced_owners_go"
     ] {
-        async fn list(store: &MemoryStore, listing: Listing) -> Result<Vec<Name>, DriverError> {
+        async fn list(store: &MemoryStore, listing: Listing) -> Result<Vec<Name>, StorageError> {
             let mut names = Driver::list(store, listing).await?;
             let last = names.iter().filter_map(|n| if let Name::Entry(key) = n { Some(key.epoch) } else { None }).max();
             names.retain(|name| !matches!(name, Name::Entry(key) if Some(key.epoch) != last));
@@ -144,7 +144,7 @@ mutants! {
     }
     /// Nothing is deleted.
     ignores_deletes, IgnoresDeletes by ["basics::deleted_reads_as_absent", "trim::keeps_takeovers_only", "trim::cut_in_the_middle"] {
-        async fn delete(_: &MemoryStore, _: &[Name]) -> Result<(), DriverError> {
+        async fn delete(_: &MemoryStore, _: &[Name]) -> Result<(), StorageError> {
             Ok(())
         }
     }
@@ -153,7 +153,7 @@ mutants! {
         "trim::keeps_takeovers_only", "trim::leftovers_of_fenced_owners_go", "races::zombie_lands_after_a_trim",
         "random::owners_crash_and_trim"
     ] {
-        async fn delete(store: &MemoryStore, names: &[Name]) -> Result<(), DriverError> {
+        async fn delete(store: &MemoryStore, names: &[Name]) -> Result<(), StorageError> {
             let Some(below) = names.iter().filter_map(|n| if let Name::Entry(key) = n { Some(key.slot) } else { None }).max()
             else { return Driver::delete(store, names).await };
             let mut names = names.to_vec();
@@ -168,7 +168,7 @@ mutants! {
     }
     /// A deletion also removes the next entry, as a store would that deletes whole files.
     deletes_too_much, DeletesTooMuch by ["basics::deleted_reads_as_absent"] {
-        async fn delete(store: &MemoryStore, names: &[Name]) -> Result<(), DriverError> {
+        async fn delete(store: &MemoryStore, names: &[Name]) -> Result<(), StorageError> {
             let mut names = names.to_vec();
             let next = names.iter().filter_map(|n| match *n {
                 Name::Entry(key) => Some(Name::Entry(klamm_store::Key { slot: key.slot.next(), ..key })),
@@ -180,7 +180,7 @@ mutants! {
     }
     /// A get reports an existing entry as absent, as a damaged or overloaded store might.
     hides_an_entry, HidesAnEntry by ["basics::append_read_tail", "takeover::takeover_follows_the_last_entry"] {
-        async fn get(store: &MemoryStore, name: Name) -> Result<Option<Value>, DriverError> {
+        async fn get(store: &MemoryStore, name: Name) -> Result<Option<Value>, StorageError> {
             match name {
                 Name::Entry(key) if key.slot.0 == 3 => Ok(None),
                 _ => Driver::get(store, name).await,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use klamm_model::Slot;
 use klamm_store::{
-    Driver, DriverError, JournalSource, Listing, Name, PutError, ReadOnlyDriver, Small, Value, Written,
+    Driver, JournalSource, Listing, Name, PutError, ReadOnlyDriver, Small, StorageError, Value, Written,
     memory::MemoryStore,
     suite::{self, Harness},
 };
@@ -27,19 +27,19 @@ impl Driver for SplitDriver {
     async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
         self.store.put(name, value, written).await
     }
-    async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
+    async fn delete(&self, names: &[Name]) -> Result<(), StorageError> {
         self.store.delete(names).await
     }
-    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+    async fn get(&self, name: Name) -> Result<Option<Value>, StorageError> {
         self.reader.get(name).await
     }
-    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
+    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, StorageError> {
         self.reader.get_small(name, bytes_max).await
     }
-    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, StorageError> {
         self.reader.list(listing).await
     }
-    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
+    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, StorageError> {
         self.reader.confirm(name, prefix).await
     }
 }

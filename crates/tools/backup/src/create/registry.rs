@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use klamm_api::backup::{ExportRegistry, Probe};
+use klamm_api::backup::ExportRegistry;
 
 use super::BackupRun;
 use crate::{
@@ -18,9 +18,6 @@ use crate::{
 /// Copies the schema registry into the archive. Returns None if the registry was never used, and [`Error::Changed`] if it changes between
 /// two calls.
 pub(super) async fn copy_schema_registry(run: &BackupRun<'_>) -> Result<Option<RegistryBackup>> {
-    if !run.cluster.call_controller(&Probe {}, Bytes::new()).await?.0.knows_registry {
-        return Ok(None);
-    }
     let folder = registry_folder(&run.cluster_id);
     let (mut revision, mut parts) = (None, Vec::new());
     loop {

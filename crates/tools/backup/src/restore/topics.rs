@@ -71,9 +71,6 @@ pub async fn restore_topics(
     let notes = apply_options(&mut manifest, &topic_options.common, backup_ms, env.clock.wall_ms());
     let cluster = ClusterClient::connect(env, options, token).await?;
     let status = cluster.retry(async || cluster.status().await).await?;
-    if !status.knows_closed_topics {
-        return Err(Error::TopicRestoreUnsupported);
-    }
     for request in create_topic_requests(&manifest, topic_options) {
         cluster.call_controller(&CreateClosedTopic { validate_only: true, ..request }, Bytes::new()).await?;
     }

@@ -2,7 +2,7 @@
 
 use std::{fmt::Debug, net::TcpStream};
 
-use klamm::{
+use klamm_node::{
     Env,
     client::{Client, Options},
     protocol::{

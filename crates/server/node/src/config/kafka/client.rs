@@ -54,6 +54,10 @@ const TLS_STORE_KEYS: [&str; 10] = [
 
 /// A setting in the file can't be applied.
 #[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub struct InvalidClientFile(ClientFileError);
+
+#[derive(Debug, thiserror::Error)]
 enum ClientFileError {
     #[error("{location}: \\u needs four hex digits")]
     MalformedEscape { location: Source },
@@ -158,8 +162,8 @@ impl ClientFile {
     ///
     /// # Errors
     /// If a security setting can't be honored. The message names its line and how to fix it.
-    pub fn read(path: &Path, text: &str) -> Result<Self, String> {
-        Self::parse(path, text).map_err(|error| error.to_string())
+    pub fn read(path: &Path, text: &str) -> Result<Self, InvalidClientFile> {
+        Self::parse(path, text).map_err(InvalidClientFile)
     }
 
     fn parse(path: &Path, text: &str) -> Result<Self, ClientFileError> {
@@ -358,6 +362,7 @@ mod tests {
 
     fn read(more: &str) -> Result<ClientFile, String> {
         ClientFile::read(Path::new("c.properties"), &format!("{LOGIN}\n{more}"))
+            .map_err(|error| error.to_string())
     }
 
     #[test]

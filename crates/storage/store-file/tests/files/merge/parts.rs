@@ -11,7 +11,7 @@ fn separate_topics(opened: &OpenedStore) {
 }
 
 /// Merges all segments, and deletes them. Partition 1 is kept from offset 3 on.
-async fn merge_all(opened: &OpenedStore, second_from: i64) -> Result<(), SegmentError> {
+async fn merge_all(opened: &OpenedStore, second_from: i64) -> Result<(), StorageError> {
     let mut merge = merge(&Segments::list(&*opened.files).await?);
     merge.keep.insert(partition(2), std::iter::once(second_from..i64::MAX).collect());
     opened.files.merge(&merge, MergeKind::Copy).await?;

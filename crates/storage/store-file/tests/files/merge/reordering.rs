@@ -4,14 +4,14 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use klamm_env::Env;
 use klamm_model::Slot;
-use klamm_store::{MergeKind, SegmentError, Segments, index::block_bytes};
+use klamm_store::{MergeKind, Segments, StorageError, index::block_bytes};
 use klamm_store_file::{FileStore, Options, SpaceMonitor};
 
 use super::{check_retained_batches, journal_file_names, merge, open, write_three_segments};
 use crate::temp::{Temp, small_files};
 
 /// Reorders all segments that the store offers, and deletes the inputs. Returns their number.
-async fn reorder_all(store: &FileStore) -> Result<usize, SegmentError> {
+async fn reorder_all(store: &FileStore) -> Result<usize, StorageError> {
     let mut count = 0;
     while let Some(info) = store.next_unsorted(Slot(0)..Slot(u64::MAX)).await? {
         let id = info.id;
@@ -55,7 +55,7 @@ async fn full_disk_is_not_reordered() {
     let opened = temp.try_open(Options { space: Some(monitor.space()), ..small_files() }).await.unwrap();
     assert_eq!(reorder_all(&opened.files).await, Ok(0));
     let refused = opened.files.merge(&merge(&infos[..1]), MergeKind::Reorder).await;
-    assert!(matches!(refused, Err(SegmentError::Full(_))), "{refused:?}");
+    assert!(matches!(refused, Err(StorageError::Full(_))), "{refused:?}");
     opened.files.close().await;
     drop(opened);
 
