@@ -20,8 +20,8 @@ use klamm_model::{Epoch, FormatLevel, PartitionId, ShardId, Slot};
 use klamm_partition::{Command, Partitions as Machine, Reply};
 use klamm_shard::{Ack, Partitions, ReadError as Unread, Shard, ShardConfig, ShardState};
 use klamm_store::{
-    AppendError, Blobs, Entry, EntryKind, Head, Journal, Pace, ReadError, ShardStore, Tail, TrimError,
-    Written, flatten,
+    AppendError, Blobs, Entry, EntryKind, Head, Journal, Pace, ShardStore, StorageError, Tail, Written,
+    flatten,
 };
 use klamm_store_blobs::BlockCache;
 use klamm_store_object::{ObjectBlobs, ObjectDriver};
@@ -300,11 +300,11 @@ impl Journal for Gate {
         result
     }
 
-    async fn read(&self, from: Slot, bytes_max: usize) -> Result<Vec<Entry>, ReadError> {
+    async fn read(&self, from: Slot, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
         self.journal.read(from, bytes_max).await
     }
 
-    async fn tail(&self) -> Result<Tail, ReadError> {
+    async fn tail(&self) -> Result<Tail, StorageError> {
         if !self.passed.load(Ordering::Relaxed) {
             let mut permitted = self.permit.subscribe();
             permitted.wait_for(|may| *may).await.expect("the sender is our own");
@@ -313,11 +313,11 @@ impl Journal for Gate {
         self.journal.tail().await
     }
 
-    async fn head(&self) -> Result<Option<Head>, ReadError> {
+    async fn head(&self) -> Result<Option<Head>, StorageError> {
         self.journal.head().await
     }
 
-    async fn trim(&self, head: Head) -> Result<(), TrimError> {
+    async fn trim(&self, head: Head) -> Result<(), StorageError> {
         let result = self.journal.trim(head).await;
         self.count(if result.is_ok() { "trims" } else { "trims that failed" });
         result
