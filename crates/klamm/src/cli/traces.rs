@@ -1,9 +1,11 @@
 //! Exports a span for each request to a collector, with OTLP over HTTP. It needs the feature `traces`.
 
-use std::sync::OnceLock;
+use std::{sync::OnceLock, thread, time::Duration};
 
+use klamm_http_client::ProxySettings;
+use klamm_tls::{Connector, Trust};
 use opentelemetry::trace::TracerProvider as _;
-use opentelemetry_otlp::{ExporterBuildError, SpanExporter, WithExportConfig as _};
+use opentelemetry_otlp::{ExporterBuildError, SpanExporter, WithExportConfig as _, WithHttpConfig as _};
 use opentelemetry_sdk::{Resource, trace::SdkTracerProvider};
 use tracing_subscriber::{Layer, Registry, filter::filter_fn};
 
@@ -17,6 +19,19 @@ pub(super) struct ExporterError {
     error: ExporterBuildError,
 }
 
+/// The library's own client would need a default provider of cryptography, and root certificates even for plain HTTP.
+fn http_client() -> Result<reqwest::blocking::Client, klamm_http_client::Error> {
+    let names = ["OTEL_EXPORTER_OTLP_TRACES_TIMEOUT", "OTEL_EXPORTER_OTLP_TIMEOUT"];
+    let timeout_ms = names.into_iter().find_map(|name| std::env::var(name).ok()?.parse().ok());
+    let builder =
+        klamm_http_client::builder(&Connector::new(Trust::System, None)?, ProxySettings::from_env());
+    let builder = reqwest::blocking::ClientBuilder::from(builder)
+        .timeout(Duration::from_millis(timeout_ms.unwrap_or(10_000)));
+    // A blocking client can't be built on a thread of the runtime.
+    Ok(thread::scope(|scope| scope.spawn(|| builder.build()).join())
+        .expect("building a client does not panic")?)
+}
+
 /// Returns a layer that sends spans to the collector at `endpoint`, such as `http://localhost:4318`. OpenTelemetry's own variables
 /// (`OTEL_…`) configure the rest, such as the sampling rate.
 ///
@@ -24,7 +39,11 @@ pub(super) struct ExporterError {
 /// Fails if `endpoint` is not a valid collector address.
 pub(super) fn layer(endpoint: &str) -> Result<impl Layer<Registry> + Send + Sync + use<>, ExporterError> {
     let endpoint = format!("{}/v1/traces", endpoint.trim_end_matches('/'));
-    let exporter = SpanExporter::builder().with_http().with_endpoint(&endpoint).build();
+    let exporter = http_client()
+        .map_err(|error| ExporterBuildError::InternalFailure(error.to_string()))
+        .and_then(|client| {
+            SpanExporter::builder().with_http().with_http_client(client).with_endpoint(&endpoint).build()
+        });
     let exporter = exporter.map_err(|error| ExporterError { endpoint, error })?;
     let mut resource = Resource::builder();
     if std::env::var_os("OTEL_SERVICE_NAME").is_none() {
