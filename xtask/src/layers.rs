@@ -376,7 +376,6 @@ pub const IMPURE: &[&str] = &[
     "async-io",
     "polling",
     "rayon",
-    "chrono",
     "time",
     "klamm-env",
 ];

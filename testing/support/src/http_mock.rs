@@ -127,7 +127,9 @@ fn respond(mut client: &TcpStream, request: &Request, reply: Reply) -> io::Resul
     let mut server = match reply {
         Reply::Forward(port) => TcpStream::connect(("127.0.0.1", port))?,
         Reply::Status(status, body) => {
-            let headers = format!("Connection: close\r\nETag: \"1\"\r\nContent-Length: {}", body.len());
+            // A store's client needs the ETag, and that of EC2's metadata service the lifetime.
+            let extra = "ETag: \"1\"\r\nX-Aws-Ec2-Metadata-Token-Ttl-Seconds: 600";
+            let headers = format!("Connection: close\r\n{extra}\r\nContent-Length: {}", body.len());
             return client.write_all(format!("HTTP/1.1 {status} Mock\r\n{headers}\r\n\r\n{body}").as_bytes());
         }
     };

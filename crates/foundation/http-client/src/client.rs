@@ -163,7 +163,7 @@ impl Client {
         loop {
             let response = Response::from(self.inner()?.execute(address(server, request)?).await?);
             if response.status() == StatusCode::PROXY_AUTHENTICATION_REQUIRED {
-                return Err(Error::Status(response.status()));
+                return Err(Error::ProxyLogin);
             }
             attempts += 1;
             let may_repeat = attempts <= RETRIES_MAX && request.method() != http::Method::DELETE;

@@ -20,6 +20,9 @@ pub enum Error {
     /// No connection was opened, it broke, or a redirect was refused.
     #[error("{}", describe(.0))]
     Transport(reqwest::Error),
+    /// The forwarding proxy refused the request.
+    #[error("the proxy in HTTP_PROXY responded with 407 Proxy Authentication Required")]
+    ProxyLogin,
     /// The call took longer than this limit.
     #[error("no response within {} s", .0.as_secs())]
     Timeout(Duration),
@@ -29,7 +32,7 @@ pub enum Error {
         /// The size limit that was exceeded.
         bytes_max: usize,
     },
-    /// The response to [`Client::get`](crate::Client::get) is no success, or a proxy requires other credentials.
+    /// The response to [`Client::get`](crate::Client::get) is no success.
     #[error("the server responded with {0}")]
     Status(StatusCode),
 }

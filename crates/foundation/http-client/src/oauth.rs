@@ -207,5 +207,8 @@ pub async fn exchange(client: &Client, endpoint: &Url, request: HttpRequest) -> 
     });
     fields.extend([("token_type".to_owned(), "bearer".into()), ("expires_in".to_owned(), lifetime.into())]);
     head.headers.remove(header::CONTENT_TYPE);
+    if head.status.is_success() {
+        head.status = StatusCode::OK;
+    }
     Ok(HttpResponse::from_parts(head, Value::Object(fields).to_string().into_bytes()))
 }

@@ -14,7 +14,7 @@ pub enum EncodingError {
     #[error("is not {}", .0.name())]
     Malformed(&'static Encoding),
     /// The text has the character NUL.
-    #[error("has a zero byte, so it is no text, or UTF-16 without a byte order mark")]
+    #[error("is binary, or UTF-16 without a byte order mark: it has a zero byte")]
     Zero,
 }
 

@@ -260,6 +260,10 @@ impl Splitter {
         if self.options.encoding.is_none() && start.as_bytes()[..first_line_end].contains(&0) {
             return Err(self.error(0, SplitProblem::Encoding(EncodingError::Zero)));
         }
+        // This unassigned character is a line feed of UTF-16 in the other byte order.
+        if let Some(named) = self.options.encoding.filter(|_| start.contains('\u{a00}')) {
+            return Err(self.error(0, SplitProblem::Encoding(EncodingError::Malformed(named))));
+        }
         if self.format == TextFormat::Json {
             self.records =
                 Some(RecordScanner::Json(JsonScanState::initial(start, self.options.is_json_lines)));

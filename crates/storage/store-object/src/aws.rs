@@ -15,7 +15,10 @@ use object_store::{
     aws::{AwsCredential, AwsCredentialProvider},
 };
 
-use self::{profile::Profile, provider::SdkProvider};
+use self::{
+    profile::{Profile, Profiles},
+    provider::SdkProvider,
+};
 use crate::{
     environment::{Options, flag, variable},
     error::{ConfigError, ProfileError},
@@ -35,10 +38,10 @@ enum Source {
     Instance,
 }
 
-/// The source of credentials that the environment selects, and the profile whose other settings apply.
+/// The source of credentials that the environment selects, and the profile whose other settings apply. That is empty if none is used.
 pub(crate) struct Selection {
     source: Source,
-    pub(crate) profile: Option<Profile>,
+    pub(crate) profile: Profile,
 }
 
 /// Returns the DNS domain of a region's AWS services.
@@ -49,19 +52,22 @@ pub(crate) fn dns_domain_of_region(region: &str) -> &'static str {
 impl Selection {
     pub(crate) fn new(options: &Options) -> Result<Self, ConfigError> {
         if let Some(source) = source_from_environment(options)? {
-            return Ok(Self { source, profile: None });
+            return Ok(Self { source, profile: Profile::default() });
         }
         let is_container = variable(options, &CONTAINER_VARIABLES).is_some();
-        let profile = match variable(options, &["AWS_PROFILE", "AWS_DEFAULT_PROFILE"]) {
-            Some(name) => Some(Profile::load(options, name)?),
-            None if is_container => None,
-            None => default_profile(options),
+        let (profile, name) = match variable(options, &["AWS_PROFILE", "AWS_DEFAULT_PROFILE"]) {
+            Some(name) => {
+                let profiles = Profiles::load(options)?;
+                (profiles.get(name)?.clone(), profiles.chain(name)?.map(|_| name))
+            }
+            None if is_container => Default::default(),
+            None => default_profile(options)?.map(|profile| (profile, Some("default"))).unwrap_or_default(),
         };
-        let source = match &profile {
-            Some(profile) if profile.has_credentials() => Source::Profile(profile.name.clone()),
-            _ if is_container => Source::Container,
-            _ if flag(options, METADATA_DISABLED)? => return Err(ConfigError::NoCredentials),
-            _ => Source::Instance,
+        let source = match name {
+            Some(name) => Source::Profile(name.to_owned()),
+            None if is_container => Source::Container,
+            None if flag(options, METADATA_DISABLED)? => return Err(ConfigError::NoCredentials),
+            None => Source::Instance,
         };
         Ok(Self { source, profile })
     }
@@ -78,7 +84,7 @@ impl Selection {
         variables: &[&str],
         key: &str,
     ) -> Option<&'a str> {
-        variable(options, variables).or_else(|| self.profile.as_ref()?.get(key))
+        variable(options, variables).or_else(|| self.profile.get(key))
     }
 
     /// Creates the provider, which makes no request yet. That of a profile follows the changes of the profile's files.
@@ -88,8 +94,20 @@ impl Selection {
         region: &str,
         http: reqwest::Client,
     ) -> Result<AwsCredentialProvider, ConfigError> {
-        let (variables, region) = (self.visible_variables(options), region.to_owned());
-        let name = match &self.source {
+        let (paths, options, region) =
+            (Profiles::paths(options).map(|(.., path)| path).collect(), options.clone(), region.to_owned());
+        let sdk = {
+            let options = options.clone();
+            move |prefixes: &[&str], config: String| -> AwsCredentialProvider {
+                Arc::new(SdkProvider::new(
+                    visible_variables(&options, prefixes),
+                    config,
+                    region.clone(),
+                    http.clone(),
+                ))
+            }
+        };
+        let provider = match &self.source {
             Source::Keys(AwsCredential { key_id, secret_key, token }) => {
                 let keys = AwsCredential {
                     key_id: key_id.clone(),
@@ -98,62 +116,54 @@ impl Selection {
                 };
                 return Ok(Arc::new(StaticCredentialProvider::new(keys)));
             }
-            Source::Profile(name) => name.clone(),
-            _ => {
-                let provider = SdkProvider::new(variables, profile::no_files().build(), region, http);
-                return Ok(with_fallback(&(Arc::new(provider) as _)));
+            Source::WebIdentity => sdk(&["AWS_WEB_IDENTITY_", "AWS_ROLE_"], String::new()),
+            Source::Container => sdk(&["AWS_CONTAINER_"], String::new()),
+            Source::Instance => sdk(&["AWS_EC2_"], String::new()),
+            Source::Profile(name) => {
+                let name = name.clone();
+                follow_files(paths, move || {
+                    // A profile that has lost its keys must not fall back to the machine's identity.
+                    let chain = Profiles::load(&options)?
+                        .chain(&name)?
+                        .ok_or_else(|| ProfileError::Emptied(name.clone()))?;
+                    Ok(sdk(chain.machine_variables.as_slice(), chain.config))
+                })?
             }
         };
-        let (paths, options) = (Profile::paths(options).map(|(.., path)| path).collect(), options.clone());
-        let create = move || {
-            // A profile that has lost its keys must not fall back to the machine's identity.
-            let profile = Some(Profile::load(&options, &name)?).filter(Profile::has_credentials);
-            let files = profile.ok_or(ConfigError::NoCredentials)?.files;
-            Ok(Arc::new(SdkProvider::new(variables.clone(), files, region.clone(), http.clone())) as _)
-        };
-        Ok(with_fallback(&follow_files(paths, create)?))
-    }
-
-    fn visible_variables(&self, options: &Options) -> Options {
-        // `AWS_ENDPOINT_URL` names the store, which must not receive the secrets for STS.
-        let is_shared = |name: &str| name == "HOME" || name.starts_with("AWS_ENDPOINT_URL_");
-        let prefixes: &[&str] = match &self.source {
-            Source::Keys(_) => &[],
-            Source::WebIdentity => &["AWS_WEB_IDENTITY_", "AWS_ROLE_"],
-            Source::Container => &["AWS_CONTAINER_"],
-            Source::Instance => &["AWS_EC2_"],
-            Source::Profile(_) if self.profile.as_ref().is_some_and(Profile::uses_machine) => {
-                &["AWS_CONTAINER_", "AWS_EC2_"]
-            }
-            Source::Profile(_) => &[],
-        };
-        let mut variables = options.clone();
-        variables.retain(|name, value| {
-            !value.is_empty() && (is_shared(name) || prefixes.iter().any(|prefix| name.starts_with(prefix)))
-        });
-        if !prefixes.contains(&"AWS_EC2_") {
-            variables.insert(METADATA_DISABLED.to_owned(), "true".to_owned());
-        }
-        if let Source::Profile(name) = &self.source {
-            variables.insert("AWS_PROFILE".to_owned(), name.clone());
-        }
-        variables
+        Ok(with_fallback(&provider))
     }
 }
 
-fn default_profile(options: &Options) -> Option<Profile> {
-    let is_unattended =
-        |profile: Profile| if profile.uses_sso() { Err(ProfileError::UnnamedSso) } else { Ok(profile) };
-    match Profile::load(options, "default").and_then(is_unattended) {
-        Ok(profile) => Some(profile).filter(Profile::has_credentials),
-        Err(ProfileError::NotFound { .. }) => None,
-        // The default profile was not chosen for Klamm, and may belong to a person who logs in to this instance, so only warn.
-        Err(error) => {
-            let why = error.to_string();
-            tracing::warn!(why, "the default AWS profile can't be used; trying the instance's role");
-            None
-        }
+/// Returns the variables for `aws-config`: those with the `prefixes` of one source, and those that all sources share.
+fn visible_variables(options: &Options, prefixes: &[&str]) -> Options {
+    // `AWS_ENDPOINT_URL` names the store, which must not receive the secrets for STS.
+    let shared = ["HOME", "AWS_ENDPOINT_URL_"];
+    let mut variables = options.clone();
+    variables.retain(|name, value| {
+        !value.is_empty() && prefixes.iter().chain(&shared).any(|prefix| name.starts_with(prefix))
+    });
+    if !prefixes.contains(&"AWS_EC2_") {
+        variables.insert(METADATA_DISABLED.to_owned(), "true".to_owned());
     }
+    variables.insert("AWS_PROFILE".to_owned(), "step0".to_owned());
+    variables
+}
+
+/// Returns the default profile, if it has credentials that need no person. One that does may belong to someone who logs in to this
+/// instance, so it does not replace the instance's role.
+fn default_profile(options: &Options) -> Result<Option<Profile>, ProfileError> {
+    let profiles = Profiles::load(options)?;
+    let Ok(profile) = profiles.get("default") else { return Ok(None) };
+    let why = match profiles.chain("default") {
+        Ok(Some(chain)) if chain.uses_sso => ProfileError::UnnamedSso,
+        Err(error @ ProfileError::Interactive(_)) => error,
+        chain => return Ok(chain?.map(|_| profile.clone())),
+    };
+    tracing::warn!(
+        why = why.to_string(),
+        "the default AWS profile can't be used; trying the instance's role"
+    );
+    Ok(None)
 }
 
 fn source_from_environment(options: &Options) -> Result<Option<Source>, ConfigError> {

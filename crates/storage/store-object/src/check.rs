@@ -9,7 +9,7 @@
 use std::{pin::pin, sync::atomic::Ordering, time::Duration};
 
 use bytes::Bytes;
-use futures_util::future::{Either, join, join_all, select};
+use futures_util::future::{Either, join_all, select};
 use klamm_env::{Clock as _, Entropy, OsClock, OsEntropy};
 use klamm_store::{ConnectError, Request, Small, flatten};
 use object_store::{Error, ObjectMeta, PutMode, PutOptions, path::Path};
@@ -94,7 +94,9 @@ impl ObjectBackend {
         first: &Path,
         raced: &Path,
     ) -> Result<Vec<Path>, ConnectError> {
-        let (overwrote, winner) = join(self.create(first, 1), self.race_conditional_puts(raced, first)).await;
+        // These do not overlap, because a racing put could take the connection that MinIO closes after it has refused the other one.
+        let winner = self.race_conditional_puts(raced, first).await;
+        let overwrote = self.create(first, 1).await;
         if matches!(overwrote, Ok(true)) {
             return Err(self.refused(IGNORES_CONDITIONS));
         }

@@ -76,7 +76,9 @@ pub(crate) fn open_s3(
     let region = selection.setting(options, &["AWS_REGION", "AWS_DEFAULT_REGION"], "region");
     let region = address.parameter("region").or(region).unwrap_or("us-east-1");
     let endpoint = variable(options, &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]);
-    let endpoint = endpoint.or_else(|| selection.profile.as_ref()?.s3_endpoint());
+    let endpoint = endpoint
+        .or_else(|| selection.profile.get("s3.endpoint_url"))
+        .or(selection.profile.get("endpoint_url"));
     let endpoint = address.endpoint(endpoint, flag(options, "AWS_ALLOW_HTTP")?)?;
     let bundle = selection.setting(options, &["AWS_CA_BUNDLE"], "ca_bundle");
     let connections = HttpConnectionPool::new(bundle, &address.bucket, options, Arc::clone(usage))?;

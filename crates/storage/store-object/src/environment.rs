@@ -1,6 +1,6 @@
 //! The environment variables that object stores read. Invariant: [`reads_variable`] accepts every name that is looked up.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, io, path::Path};
 
 use crate::error::ConfigError;
 
@@ -41,4 +41,9 @@ pub(crate) fn flag(options: &Options, name: &'static str) -> Result<bool, Config
 /// Returns the library's configuration key and the value for each variable in `table` that is set.
 pub(crate) fn settings<'a, K: Copy>(options: &'a Options, table: &[(&str, K)]) -> Vec<(K, &'a str)> {
     table.iter().filter_map(|(name, key)| Some((*key, variable(options, &[name])?))).collect()
+}
+
+/// Reads a file that a variable names. It blocks.
+pub(crate) fn read_text(path: &Path) -> io::Result<String> {
+    Ok(klamm_text_files::decode(&std::fs::read(path)?)?)
 }

@@ -39,8 +39,8 @@ fn list_or_none(names: &[&str]) -> String {
 /// Why an AWS profile can't supply credentials.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ProfileError {
-    #[error("AWS's profiles can't be parsed: {}", klamm_http_client::causes(.0).last().map(ToString::to_string).unwrap_or_default().replace('\n', ""))]
-    Syntax(#[from] aws_config::profile::ProfileFileLoadError),
+    #[error("{}, line {line}: expected [section] or key = value", .path.display())]
+    Syntax { path: PathBuf, line: usize },
     #[error("{variable}: {} can't be read: {error}", .path.display())]
     Unreadable { variable: &'static str, path: PathBuf, error: io::Error },
     #[error("there is no AWS profile {name} in [{}]: correct the name, or set AWS_CONFIG_FILE", .files.join(", "))]
@@ -49,6 +49,16 @@ pub(crate) enum ProfileError {
         "the AWS profile {0} needs an interactive login: use another profile with `credential_process = aws configure export-credentials --profile {0}`"
     )]
     Interactive(String),
+    #[error(
+        "the AWS profile {0} is in a cycle of source_profile: end the chain with a profile that has credentials"
+    )]
+    Cycle(String),
+    #[error(
+        "the AWS profile {0} needs either a source_profile with credentials, or the credential_source Ec2InstanceMetadata or EcsContainer"
+    )]
+    RoleWithoutSource(String),
+    #[error("the AWS profile {0} has no credentials any more")]
+    Emptied(String),
     #[error("a login by SSO is used only if AWS_PROFILE names its profile")]
     UnnamedSso,
     #[error("the AWS profile {0} needs both aws_access_key_id and aws_secret_access_key")]

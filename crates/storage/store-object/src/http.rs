@@ -18,7 +18,12 @@ use object_store::{
 };
 use parking_lot::RwLock;
 
-use crate::{environment::Options, error::ConfigError, overlap::Overlap, paging};
+use crate::{
+    environment::{Options, read_text},
+    error::ConfigError,
+    overlap::Overlap,
+    paging,
+};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const TCP_KEEPALIVE_IDLE_TIME: Duration = Duration::from_secs(30);
@@ -55,7 +60,7 @@ impl HttpConnectionPool {
             None => Connector::new(Trust::System, None)?,
             Some(file) => {
                 let unusable = || ConfigError::EmptyCaBundle { file: file.to_owned() };
-                let pem = klamm_env::read_config_file(file.as_ref()).map_err(|_| unusable())?;
+                let pem = read_text(file.as_ref()).map_err(|_| unusable())?;
                 Connector::new(Trust::Only(pem.as_bytes()), None).map_err(|_| unusable())?
             }
         };

@@ -9,7 +9,7 @@ use klamm_env::{Clock as _, OsClock};
 use object_store::{CredentialProvider, Result};
 use parking_lot::Mutex;
 
-use crate::{error::ConfigError, refresh::Provider};
+use crate::{environment::read_text, error::ConfigError, refresh::Provider};
 
 /// The shortest time between two reads of the files.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -35,7 +35,7 @@ pub(crate) fn follow_files<T: Send + Sync + 'static>(
 }
 
 fn read(paths: &[PathBuf]) -> Contents {
-    paths.iter().map(|path| klamm_env::read_config_file(path).ok()).collect()
+    paths.iter().map(|path| read_text(path).ok()).collect()
 }
 
 struct RotatingProvider<T> {

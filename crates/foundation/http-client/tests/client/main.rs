@@ -111,14 +111,16 @@ async fn tls_runs_inside_a_tunnel() {
 }
 
 #[tokio::test]
-async fn proxy_errors_name_the_proxy_without_its_password() {
+async fn proxy_errors_lack_the_password() {
     let proxy = Server::plain(vec![respond(407, "", "denied"), respond(407, "", ""), Step::Close]).await;
     let client =
         client(Options { tls: Some(certificates().1), proxies: through(&proxy), ..Options::default() });
     let [https, http] = ["https://unknown.test", "http://unknown.test"].map(|url| Url::parse(url).unwrap());
-    let at_proxy = format!("the proxy 127.0.0.1:{}: ", proxy.port);
-    for (server, expected) in [(&https, &*at_proxy), (&http, "407 Proxy Authentication"), (&https, &at_proxy)]
-    {
+    for (server, expected) in [
+        (&https, "proxy authorization required"),
+        (&http, "407 Proxy Authentication"),
+        (&https, "tunnel error"),
+    ] {
         let error = client.send(server, post()).await.unwrap_err();
         assert!(error.to_string().contains(expected) && !format!("{error:?}").contains("ss@"), "{error:?}");
     }

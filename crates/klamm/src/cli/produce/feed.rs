@@ -14,6 +14,7 @@ use klamm_copy::{Choices, Guard};
 use klamm_env::OpenMode;
 use klamm_node::Env;
 use klamm_registry_client::RegistryClient;
+use klamm_text_files::SplitProblem;
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _},
     net::unix::pipe,
@@ -91,7 +92,7 @@ impl<'a> InputFeeder<'a> {
         args: &ProduceArgs,
     ) -> Self {
         let started_at = client.env().clock.monotonic();
-        let is_csv = matches!(args.input.format, InputFormat::Csv | InputFormat::Tsv);
+        let has_rows = !matches!(args.input.format, InputFormat::Lines);
         Self {
             client,
             producer,
@@ -104,7 +105,7 @@ impl<'a> InputFeeder<'a> {
             partition: args.partition,
             has_sent: false,
             resets_timestamps: args.new_timestamps,
-            held: (VecDeque::new(), if args.json || is_csv { HELD_BYTES_MAX } else { 0 }),
+            held: (VecDeque::new(), if args.json || has_rows { HELD_BYTES_MAX } else { 0 }),
             input: 0,
             invalid_lines: 0,
             started_at,
@@ -207,9 +208,14 @@ impl<'a> InputFeeder<'a> {
             match reader.next(now_ms) {
                 Ok(Some(record)) => self.send(record, now_ms).await?,
                 Ok(None) => break,
+                // The user will repeat the command with an option, which would send the earlier records twice.
                 Err(InputError {
                     line,
-                    problem: problem @ (InputProblem::RepeatedHeader | InputProblem::Totals),
+                    problem:
+                        problem @ (InputProblem::RepeatedHeader
+                        | InputProblem::Totals
+                        | InputProblem::Encoding(_)
+                        | InputProblem::Split(SplitProblem::Encoding(_))),
                 }) => {
                     return Err(self.refuse(Origin { input: self.input, line }, problem));
                 }

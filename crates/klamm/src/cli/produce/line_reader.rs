@@ -29,7 +29,7 @@ pub(super) fn may_be_byte_order_mark(start: &[u8]) -> bool {
 pub(super) struct LineReader<'a> {
     settings: &'a ReadSettings,
     splitter: DelimiterSplitter,
-    /// The decoder of text that is not UTF-8.
+    /// The decoder, if the input is known to be text.
     transcoder: Option<Transcoder>,
     /// True if the input is known to be text, so that a byte order mark at the start of a line is no data.
     is_text: bool,
@@ -52,9 +52,7 @@ impl<'a> LineReader<'a> {
             settings.input.encoding.map_or(!has_text_delimiter, |encoding| encoding == InputEncoding::Binary);
         let detected = if is_binary { Ok(None) } else { declared_encoding(name, start, settings) };
         let encoding = detected.as_ref().ok().copied().flatten();
-        let transcoder = encoding
-            .filter(|encoding| encoding.name() != "UTF-8")
-            .map(|encoding| Transcoder::new(Some(encoding)));
+        let transcoder = encoding.map(|encoding| Transcoder::new(Some(encoding)));
         Self {
             settings,
             splitter: DelimiterSplitter::new(settings.delimiter.clone(), LINE_BYTES_MAX),
@@ -182,11 +180,12 @@ fn declared_encoding(
     Ok(marked.or(named))
 }
 
-/// Returns true if splitting at the line feed's byte may halve the characters of UTF-16: that byte has a zero beside it, like many others.
+/// Returns true if splitting at the line feed's byte may halve the characters of UTF-16: that byte has a zero beside it, where most others
+/// have the number of a block of letters.
 fn has_wide_line_feed(start: &[u8]) -> bool {
     let units = start[..start.len().min(SNIFFED_BYTES)].as_chunks::<2>().0;
-    [*b"\n\0", *b"\0\n"].iter().any(|feed| {
-        let is_alike = |unit: &&[u8; 2]| unit.map(|byte| byte == 0) == feed.map(|byte| byte == 0);
-        units.contains(feed) && units.iter().filter(is_alike).count() * 2 > units.len()
+    [(*b"\n\0", 1), (*b"\0\n", 0)].iter().any(|(feed, high)| {
+        let is_letter = |unit: &&[u8; 2]| unit[*high] < b'\n' && unit[1 - high] != 0;
+        units.contains(feed) && units.iter().filter(is_letter).count() * 2 > units.len()
     })
 }

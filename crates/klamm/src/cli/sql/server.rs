@@ -144,7 +144,7 @@ impl Server {
             _ if error.is_connect() => {
                 format!("can't reach {url}: {error}; --server takes the address of the broker's --http")
             }
-            http::Error::Status(_) => format!("can't reach {url}: {error}"),
+            http::Error::ProxyLogin => format!("can't reach {url}: {error}"),
             http::Error::TlsConfig(_) | http::Error::InvalidRequest(_) => error.to_string(),
             _ => format!("the response from {url} was interrupted: {error}"),
         })

@@ -30,7 +30,7 @@ fn text_with_a_byte_order_mark_is_sent_as_utf8() {
         let (records, stderr, succeeded) = broker.load(&format!("t{index}"), &format!("-K|,|{flags}"), input);
         assert!(succeeded && records == "änn=tea\nbob=🛋\n", "{index}: {records} {stderr}");
     }
-    let (records, stderr, succeeded) = broker.load("unmarked", "", &utf16(text)[2..]);
+    let (records, stderr, succeeded) = broker.load("unmarked", "", &utf16("Привет\nмир\n")[2..]);
     assert!(!succeeded && records.is_empty() && stderr.contains("such as utf-16le"), "{stderr}");
     let (records, stderr, succeeded) = broker.load("cut", "", &utf16("a\nb")[..7]);
     assert!(
@@ -54,12 +54,21 @@ fn csv_rows_become_objects_with_unchanged_values() {
 2={"id":2,"name":"a\nb","zip":"80331","card":"7","price":null,"day":""}
 "#;
     let rows = "id;name;zip;card;price;day\r\n1;\"Köln; \"\"K\"\"\";01067;12345678901234567890;1.234,50;01.02.2026\r\n2;\"a\nb\";80331;7;;\r\n";
-    let windows_1252 = format!("Sales\r\n\r\n{rows}").chars().map(|character| character as u8).collect();
+    let windows_1252 =
+        Vec::from_iter(format!("Sales\r\n\r\n{rows}").chars().map(|character| character as u8));
+    let (_, stderr, succeeded) = broker.load("unnamed", "--format|csv", &windows_1252);
+    assert!(
+        !succeeded && stderr.contains("line 4: the file is not UTF-8; name the encoding, such as --encoding"),
+        "{stderr}"
+    );
+    let (records, stderr, succeeded) = broker.load("late", "--format|csv", b"id,name\n1,Anna\n2,Bj\xf6rn\n");
+    assert!(!succeeded && records.is_empty() && stderr.contains("nothing was written"), "{stderr}");
     for (topic, input, warning) in [
         ("sheet", windows_1252, "skipped 1 title row"),
         ("unicode", utf16(&rows.replace(';', "\t").replace("Köln\t", "Köln;")), "1.234,50 as 1234.50"),
     ] {
-        let (records, stderr, succeeded) = broker.load(topic, "--format|csv|--key-column|id", input);
+        let (records, stderr, succeeded) =
+            broker.load(topic, "--format|csv|--key-column|id|--encoding|windows-1252", input);
         assert!(succeeded && stderr.contains(warning), "{stderr}");
         assert_eq!(records, expected);
     }

@@ -89,7 +89,7 @@ fn a_running_cluster_reports_its_cost() {
         .start();
     broker.run("klamm topic create orders && klamm config set klamm.price.million.writes=7.5");
     let error = broker.run("! klamm config set klamm.price.million.writes=1,5 2>&1");
-    assert!(error.contains("such as 1.5"), "{error}");
+    assert!(error.contains("such as 0.5"), "{error}");
 
     let await_doctor = |load: &str, is_expected: fn(&str) -> bool| {
         eventually(|| {

@@ -11,7 +11,7 @@ use aws_config::{BehaviorVersion, Region, retry::RetryConfig};
 use aws_credential_types::provider::{
     ProvideCredentials as _, SharedCredentialsProvider, error::CredentialsError,
 };
-use aws_runtime::env_config::file::EnvConfigFiles;
+use aws_runtime::env_config::file::{EnvConfigFileKind, EnvConfigFiles};
 use aws_smithy_runtime_api::client::{
     http::{HttpConnector, HttpConnectorFuture, SharedHttpConnector, http_client_fn},
     orchestrator::{HttpRequest, HttpResponse},
@@ -33,10 +33,10 @@ const REFRESH_BEFORE_EXPIRY_MS: i64 = 5 * 60 * 1000;
 const REFRESH_INTERVAL_MS_MIN: i64 = 10 * 1000;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The library's chain of sources, which sees only these variables and files.
+/// The library's chain of sources, which sees only these variables and this configuration file.
 pub(super) struct SdkProvider {
     variables: Options,
-    files: EnvConfigFiles,
+    config: String,
     region: String,
     transport: Transport,
     chain: OnceCell<SharedCredentialsProvider>,
@@ -50,16 +50,11 @@ pub(super) struct SdkProvider {
 struct InvalidCredentials;
 
 impl SdkProvider {
-    pub(super) fn new(
-        variables: Options,
-        files: EnvConfigFiles,
-        region: String,
-        http: reqwest::Client,
-    ) -> Self {
+    pub(super) fn new(variables: Options, config: String, region: String, http: reqwest::Client) -> Self {
         let transport = Transport { http, last_error: Arc::default() };
         Self {
             variables,
-            files,
+            config,
             region,
             transport,
             chain: OnceCell::new(),
@@ -73,7 +68,9 @@ impl SdkProvider {
         let transport = self.transport.clone();
         let config = aws_config::defaults(BehaviorVersion::latest())
             .env(Env::from(self.variables.clone().into_iter().collect::<std::collections::HashMap<_, _>>()))
-            .profile_files(self.files.clone())
+            .profile_files(
+                EnvConfigFiles::builder().with_contents(EnvConfigFileKind::Config, &self.config).build(),
+            )
             .region(Region::new(self.region.clone()))
             .retry_config(RetryConfig::disabled())
             .http_client(http_client_fn(move |_, _| SharedHttpConnector::new(transport.clone())));
@@ -82,11 +79,23 @@ impl SdkProvider {
 
     /// Prefers a server's response to the library's error, because its status tells whether a retry can help.
     fn explain(&self, error: &CredentialsError) -> Box<dyn std::error::Error + Send + Sync> {
-        self.transport
-            .last_error
-            .lock()
-            .take()
-            .unwrap_or_else(|| causes(error).last().unwrap_or(error).to_string().into())
+        self.transport.last_error.lock().take().unwrap_or_else(|| {
+            let cause = causes(error).last().unwrap_or(error).to_string();
+            match cause.split_once(". Stderr:") {
+                // The program's output may contain a secret.
+                Some((failure, _)) => {
+                    format!("credential_process failed; run it by hand to see why ({failure})")
+                }
+                None if self.config.contains("\nsso_") => {
+                    format!("the login by SSO is missing or invalid; run `aws sso login` ({cause})")
+                }
+                None if causes(error).any(|cause| cause.is::<std::io::Error>()) => {
+                    format!("the token's file or the program can't be read: {cause}")
+                }
+                None => cause,
+            }
+            .into()
+        })
     }
 }
 

@@ -40,10 +40,15 @@ role_arn = arn:aws:iam::1:role/a
 web_identity_token_file = $HOME/keys of process
 [profile process]
 credential_process = cat "$HOME/keys of process"
+[profile "indented one"]
+output = json
+  aws_access_key_id = INDENTED
+  aws_secret_access_key = S3CRET
+sso_session = company
 [profile region]
 region = eu-north-1
 [profile failing]
-credential_process = false
+credential_process = echo S3CRET >&2 && false
 [profile sso]
 sso_session = company
 sso_account_id = 1
@@ -183,6 +188,7 @@ async fn profiles_select_keys_and_region() {
         ("web", "WEB", "us-east-1"),
         ("process", "PROCESS", "us-east-1"),
         ("region", "INSTANCE", "eu-north-1"),
+        ("indented one", "INDENTED", "us-east-1"),
         ("machine", "MACHINE", "us-east-1"),
         ("sso", "SSO", "us-east-1"),
     ] {
@@ -209,8 +215,29 @@ async fn rotated_keys_are_used_and_a_broken_file_is_not() {
 }
 
 #[tokio::test]
-async fn unusable_default_profile_falls_back_to_the_instance_role() {
-    for config in ["[default]\nsso_session = company", "[default]\nS3CRET"] {
+async fn a_changed_profile_may_name_another_source_but_not_a_missing_one() {
+    let role = "[default]\nrole_arn = arn:aws:iam::1:role/a\n";
+    let (cloud, (folder, home)) = (MockCloud::new(), home(""));
+    let store = cloud.open("s3://klamm", &[("HOME", home.as_str())]).unwrap();
+    for (source, key) in
+        [("source_profile = typo", "DEFAULT"), ("credential_source = Ec2InstanceMetadata", "MACHINE")]
+    {
+        // PowerShell saves the file as UTF-16.
+        let text = format!("\u{feff}{role}{source}");
+        fs::write(
+            folder.file(".aws/credentials"),
+            Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes)),
+        )
+        .unwrap();
+        tokio::time::sleep(std::time::Duration::from_millis(1100)).await;
+        store.blobs().put("a", Vec::new()).await.unwrap();
+        assert!(cloud.authorization.lock().contains(&format!("={key}/")), "{source}");
+    }
+}
+
+#[tokio::test]
+async fn a_persons_default_profile_yields_to_the_instance_role() {
+    for config in ["[default]\nsso_session = company", "[default]\nlogin_session = ann"] {
         let (folder, home) = home(config);
         fs::remove_file(folder.file(".aws/credentials")).unwrap();
         let login = MockCloud::new().login("s3://klamm", &[("HOME", home.as_str())]).await.unwrap();
@@ -223,14 +250,15 @@ async fn unusable_profiles_are_errors() {
     let cloud = MockCloud::new();
     for (config, profile, cause) in [
         (CONFIG, "absent", "there is no AWS profile absent"),
-        (CONFIG, "failing", "external process exited"),
-        (CONFIG, "sso", "SSO"),
+        (CONFIG, "failing", "credential_process failed"),
+        (CONFIG, "sso", "aws sso login"),
         (CONFIG, "mfa", "aws configure export-credentials --profile mfa"),
-        (CONFIG, "cycle", "loop"),
-        (CONFIG, "orphan", "absent"),
-        (CONFIG, "hollow", "region"),
+        (CONFIG, "cycle", "cycle of source_profile"),
+        (CONFIG, "orphan", "there is no AWS profile absent"),
+        (CONFIG, "hollow", "a source_profile with credentials"),
         (CONFIG, "half", "needs both"),
-        ("[default]\nS3CRET", "default", "line 2"),
+        ("[default]\nS3CRET", "default", "config, line 2"),
+        ("[default]\nS3CRET", "", "config, line 2"),
     ] {
         let (_folder, home) = home(config);
         let error = cloud

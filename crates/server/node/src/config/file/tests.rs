@@ -186,7 +186,7 @@ fn errors_name_line_and_cause_but_no_secret() {
         ("a.yaml", &"- ".repeat(10_000), "levels deep"),
         ("a.toml", "\ncluster.secret = hunter2", "line 2: not valid TOML"),
         ("a.toml", "\ncluster.secret = ['hunter2']", "has the type array (a.toml, line 2)"),
-        ("a.properties", "\nd\0a\0t\0a\0", "line 2: it has a zero byte"),
+        ("a.properties", "\nd\0a\0t\0a\0", "line 2: it is binary, or UTF-16"),
     ] {
         let error = load(name, text).unwrap_err();
         assert!(error.contains(expected) && !error.contains("hunter2"), "{text}: {error}");

@@ -9,7 +9,7 @@ use serde::{
     Deserialize, Deserializer,
     de::{self, MapAccess, SeqAccess, Visitor},
 };
-use serde_saphyr::{Error, NonFiniteFloatPolicy, Spanned, budget::BudgetBreach};
+use serde_saphyr::{Error, NonFiniteFloatPolicy, Spanned, budget::BudgetBreach, options::TagPolicy};
 
 use super::{KEY_BYTES_MAX, find_key, join_list};
 use crate::config::{ConfigError, Kind, Setting, Source};
@@ -31,7 +31,7 @@ enum Node {
 pub(super) fn read(path: &Path, text: &str) -> Result<Vec<Setting>, ConfigError> {
     let options = serde_saphyr::options! {
         with_snippet: false,
-        reject_unsupported_tags: true,
+        tag_policy: TagPolicy::RejectUnsupportedAndBinary,
         non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
         budget: serde_saphyr::budget! {
             max_depth: DEPTH_MAX,
@@ -126,7 +126,8 @@ impl File<'_> {
                 let span = node.defined.span();
                 let written =
                     self.text.get(span.byte_offset()? as usize..)?.get(..span.byte_len()? as usize)?;
-                Some(written.to_owned())
+                // With a tag such as `!!bool`, a literal may be in quotes.
+                Some(written.trim_matches(['"', '\'']).to_owned())
             }
             _ => None,
         }
