@@ -8,13 +8,10 @@ use std::{
 
 use crate::disk::{INPUT_FILE_BYTES_MAX, check_input_size};
 
-/// Reads a small text file from the real disk, even in a simulation. It blocks, so use it to set up a client, not to serve requests.
-pub fn read_config_file(path: &Path) -> io::Result<String> {
-    String::from_utf8(read_input(path)?).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
-}
-
 /// Reads a file of at most `INPUT_FILE_BYTES_MAX` bytes. Reading stops just past the limit, so an endless pipe or device is refused too.
-pub(crate) fn read_input(path: &Path) -> io::Result<Vec<u8>> {
+///
+/// It blocks, and reads the real disk even in a simulation. So use it to set up a client, not to serve requests.
+pub fn read_input(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     fs::File::open(path)?.take(INPUT_FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
     check_input_size(bytes)

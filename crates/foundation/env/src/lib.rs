@@ -48,7 +48,7 @@ pub use backoff::{Backoff, Jitter};
 pub use blocks::{BLOCK_BYTES, Blocks, Gate};
 pub use busy::busy;
 pub use clock::{Clock, OsClock};
-pub use config_file::read_config_file;
+pub use config_file::read_input;
 pub use disk::{Disk, File, FolderLock, INPUT_FILE_BYTES_MAX, OpenMode, Space};
 pub use entropy::{Entropy, OsEntropy};
 pub use errno::{is_media_error, is_out_of_descriptors};

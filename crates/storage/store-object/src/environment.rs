@@ -45,5 +45,5 @@ pub(crate) fn settings<'a, K: Copy>(options: &'a Options, table: &[(&str, K)]) -
 
 /// Reads a file that a variable names. It blocks.
 pub(crate) fn read_text(path: &Path) -> io::Result<String> {
-    Ok(klamm_text_files::decode(&std::fs::read(path)?)?)
+    Ok(klamm_text_files::decode(&klamm_env::read_input(path)?)?)
 }

@@ -34,7 +34,10 @@ fn text_with_a_byte_order_mark_is_sent_as_utf8() {
     assert!(!succeeded && records.is_empty() && stderr.contains("such as utf-16le"), "{stderr}");
     let (records, stderr, succeeded) = broker.load("cut", "", &utf16("a\nb")[..7]);
     assert!(
-        !succeeded && records == "=a\n" && stderr.contains("line 2: ") && stderr.contains("1 record sent"),
+        !succeeded
+            && records == "=a\n"
+            && stderr.contains("line 2: ")
+            && stderr.contains("the lines before it were sent"),
         "{stderr}"
     );
 
