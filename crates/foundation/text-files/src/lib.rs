@@ -17,7 +17,7 @@ mod sniff;
 mod spelling;
 mod split;
 
-pub use encoding_rs::Encoding;
+pub use encoding_rs::{Encoding, UTF_8};
 
 pub use self::{
     csv::{CsvSyntax, QuoteError},

@@ -156,7 +156,7 @@ fn default_profile(options: &Options) -> Result<Option<Profile>, ProfileError> {
     let Ok(profile) = profiles.get("default") else { return Ok(None) };
     let why = match profiles.chain("default") {
         Ok(Some(chain)) if chain.uses_sso => ProfileError::UnnamedSso,
-        Err(error @ ProfileError::Interactive(_)) => error,
+        Err(error @ (ProfileError::Interactive(_) | ProfileError::NoSsoSession(_))) => error,
         chain => return Ok(chain?.map(|_| profile.clone())),
     };
     tracing::warn!(

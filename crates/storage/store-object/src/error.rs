@@ -57,6 +57,10 @@ pub(crate) enum ProfileError {
         "the AWS profile {0} needs either a source_profile with credentials, or the credential_source Ec2InstanceMetadata or EcsContainer"
     )]
     RoleWithoutSource(String),
+    #[error("the AWS profile {name} in [{}] has no whole source of credentials: complete it, or make its files readable", .files.join(", "))]
+    Incomplete { name: String, files: Vec<String> },
+    #[error("AWS's configuration has no section [sso-session {0}]")]
+    NoSsoSession(String),
     #[error("the AWS profile {0} has no credentials any more")]
     Emptied(String),
     #[error("a login by SSO is used only if AWS_PROFILE names its profile")]

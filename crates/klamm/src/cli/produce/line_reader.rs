@@ -4,7 +4,7 @@
 //! without the mark. `--encoding binary`, or a delimiter that is not text, turns this off.
 
 use bytes::Bytes;
-use klamm_text_files::{Encoding, EncodingError, Transcoder, describe_file_format};
+use klamm_text_files::{Encoding, EncodingError, Transcoder, UTF_8, describe_file_format};
 
 use super::{
     input::InputEncoding,
@@ -177,7 +177,7 @@ fn declared_encoding(
         }
         _ => {}
     }
-    Ok(marked.or(named))
+    Ok(marked.or(named).or(settings.format.json.then_some(UTF_8)))
 }
 
 /// Returns true if splitting at the line feed's byte may halve the characters of UTF-16: that byte has a zero beside it, where most others

@@ -64,8 +64,13 @@ fn csv_rows_become_objects_with_unchanged_values() {
         !succeeded && stderr.contains("line 4: the file is not UTF-8; name the encoding, such as --encoding"),
         "{stderr}"
     );
-    let (records, stderr, succeeded) = broker.load("late", "--format|csv", b"id,name\n1,Anna\n2,Bj\xf6rn\n");
-    assert!(!succeeded && records.is_empty() && stderr.contains("nothing was written"), "{stderr}");
+    for (format, input) in [
+        ("--format|csv", &b"id,name\n1,Anna\n2,Bj\xf6rn\n"[..]),
+        ("--json", b"{\"value\":\"a\"}\n{\"value\":\"\xf6\"}\n"),
+    ] {
+        let (records, stderr, succeeded) = broker.load(&format!("late{}", input.len()), format, input);
+        assert!(!succeeded && records.is_empty() && stderr.contains("nothing was written"), "{stderr}");
+    }
     for (topic, input, warning) in [
         ("sheet", windows_1252, "skipped 1 title row"),
         ("unicode", utf16(&rows.replace(';', "\t").replace("Köln\t", "Köln;")), "1.234,50 as 1234.50"),

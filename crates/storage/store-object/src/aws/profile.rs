@@ -11,6 +11,17 @@ use crate::{
     error::ProfileError,
 };
 
+/// A profile with such a key is meant to have credentials, so it never yields to the machine's identity.
+const SOURCE_KEY_PREFIXES: [&str; 8] = [
+    "aws_access_",
+    "aws_secret_",
+    "aws_session_",
+    "credential_",
+    "role_arn",
+    "source_profile",
+    "sso_",
+    "web_identity_",
+];
 const SSO_KEYS: [&str; 5] = ["sso_session", "sso_start_url", "sso_region", "sso_account_id", "sso_role_name"];
 
 /// The settings of a section. A sub-setting is named like `s3.endpoint_url`.
@@ -47,6 +58,8 @@ impl Chain {
 pub(super) struct Profiles {
     by_name: BTreeMap<String, Profile>,
     sso_sessions: BTreeMap<String, Profile>,
+    /// Whether a file could not be read, although it exists or a variable names it.
+    may_be_incomplete: bool,
     /// The files that were tried, for error messages.
     files: Vec<String>,
 }
@@ -82,6 +95,7 @@ impl Profiles {
                         || error.kind() == ErrorKind::NotFound =>
                 {
                     profiles.files.push(format!("{shown} ({})", error.kind()));
+                    profiles.may_be_incomplete |= given.is_some() || error.kind() != ErrorKind::NotFound;
                 }
                 Err(error) => return Err(ProfileError::Unreadable { variable: name, path, error }),
             }
@@ -152,18 +166,35 @@ impl Profiles {
                     &["aws_access_key_id", "aws_secret_access_key", "aws_session_token"],
                 );
             } else if has("credential_process") {
-                chain.add(&header, profile, &["credential_process"]);
+                // The program must not read a command's input, and its errors may contain a secret.
+                let command = profile.get("credential_process").unwrap_or_default();
+                let _ = writeln!(
+                    chain.config,
+                    "[{header}]\ncredential_process = exec </dev/null 2>/dev/null; {command}"
+                );
             } else if has("sso_session") || has("sso_start_url") {
                 chain.uses_sso = true;
                 chain.add(&header, profile, &SSO_KEYS);
-                if let Some((name, session)) =
-                    profile.get("sso_session").and_then(|name| self.sso_sessions.get_key_value(name))
-                {
+                if let Some(name) = profile.get("sso_session") {
+                    let session = self
+                        .sso_sessions
+                        .get(name)
+                        .ok_or_else(|| ProfileError::NoSsoSession(name.to_owned()))?;
                     chain.add(&format!("sso-session {name}"), session, &SSO_KEYS);
                 }
             } else if has("login_session") {
                 return Err(ProfileError::Interactive(name.to_owned()));
             } else if step == 0 {
+                let is_attempt =
+                    |key: &String| SOURCE_KEY_PREFIXES.iter().any(|prefix| key.starts_with(prefix));
+                // Only the configuration file has this prefix in its headers.
+                let is_misplaced = self.by_name.contains_key(&format!("profile {name}"));
+                if self.may_be_incomplete || is_misplaced || profile.0.keys().any(is_attempt) {
+                    return Err(ProfileError::Incomplete {
+                        name: name.to_owned(),
+                        files: self.files.clone(),
+                    });
+                }
                 return Ok(None);
             } else {
                 return Err(ProfileError::RoleWithoutSource(first.to_owned()));

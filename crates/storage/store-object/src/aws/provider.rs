@@ -8,6 +8,7 @@ use std::{
 
 use async_trait::async_trait;
 use aws_config::{BehaviorVersion, Region, retry::RetryConfig};
+use aws_credential_types::Credentials;
 use aws_credential_types::provider::{
     ProvideCredentials as _, SharedCredentialsProvider, error::CredentialsError,
 };
@@ -23,7 +24,11 @@ use http::StatusCode;
 use klamm_env::{Clock as _, OsClock};
 use klamm_http_client::causes;
 use object_store::{CredentialProvider, Error, aws::AwsCredential};
-use tokio::sync::{Mutex, OnceCell};
+use tokio::{
+    sync::{Mutex, OnceCell},
+    task::JoinHandle,
+    time::{error::Elapsed, timeout},
+};
 
 use crate::{environment::Options, failure::StatusError};
 
@@ -32,6 +37,9 @@ const REFRESH_BEFORE_EXPIRY_MS: i64 = 5 * 60 * 1000;
 /// The minimum time between fetches from a source that keeps returning nearly expired credentials.
 const REFRESH_INTERVAL_MS_MIN: i64 = 10 * 1000;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(120);
+
+type Fetch = JoinHandle<Result<Result<Credentials, CredentialsError>, Elapsed>>;
 
 /// The library's chain of sources, which sees only these variables and this configuration file.
 pub(super) struct SdkProvider {
@@ -40,13 +48,14 @@ pub(super) struct SdkProvider {
     region: String,
     transport: Transport,
     chain: OnceCell<SharedCredentialsProvider>,
+    pending: Mutex<Option<Fetch>>,
     clock: OsClock,
     /// The credentials and the time of their refresh. Locked during a fetch, so concurrent requests share it.
     cached: Mutex<Option<(Arc<AwsCredential>, i64)>>,
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("the returned credentials have a control character")]
+#[error("the returned credentials are empty, or have a control character")]
 struct InvalidCredentials;
 
 impl SdkProvider {
@@ -58,6 +67,7 @@ impl SdkProvider {
             region,
             transport,
             chain: OnceCell::new(),
+            pending: Mutex::new(None),
             clock: OsClock::new(),
             cached: Mutex::new(None),
         }
@@ -77,12 +87,25 @@ impl SdkProvider {
         config.load().await.credentials_provider().expect("the default chain is used")
     }
 
+    /// A fetch outlives a caller that gives up, and the next caller waits for it. The library does not end a `credential_process`, so
+    /// each new fetch would leave another hanging one behind.
+    async fn fetch(&self) -> Result<Credentials, Box<dyn std::error::Error + Send + Sync>> {
+        let chain = self.chain.get_or_init(|| self.load_chain()).await.clone();
+        let mut pending = self.pending.lock().await;
+        let task = pending.get_or_insert_with(|| {
+            self.transport.last_error.lock().take();
+            tokio::spawn(timeout(FETCH_TIMEOUT, async move { chain.provide_credentials().await }))
+        });
+        let outcome = task.await;
+        *pending = None;
+        outcome??.map_err(|error| self.explain(&error))
+    }
+
     /// Prefers a server's response to the library's error, because its status tells whether a retry can help.
     fn explain(&self, error: &CredentialsError) -> Box<dyn std::error::Error + Send + Sync> {
         self.transport.last_error.lock().take().unwrap_or_else(|| {
             let cause = causes(error).last().unwrap_or(error).to_string();
             match cause.split_once(". Stderr:") {
-                // The program's output may contain a secret.
                 Some((failure, _)) => {
                     format!("credential_process failed; run it by hand to see why ({failure})")
                 }
@@ -117,14 +140,13 @@ impl CredentialProvider for SdkProvider {
             return Ok(Arc::clone(keys));
         }
         let failed = |source| Error::Generic { store: "S3", source };
-        self.transport.last_error.lock().take();
-        let chain = self.chain.get_or_init(|| self.load_chain()).await;
-        let fetched = chain.provide_credentials().await.map_err(|error| failed(self.explain(&error)))?;
+        let fetched = self.fetch().await.map_err(failed)?;
         let token = fetched.session_token().filter(|token| !token.is_empty());
         // `object_store` panics on a value that is not valid in an HTTP header.
-        if [fetched.access_key_id(), token.unwrap_or_default()]
-            .iter()
-            .any(|value| value.contains(char::is_control))
+        if fetched.access_key_id().is_empty()
+            || [fetched.access_key_id(), token.unwrap_or_default()]
+                .iter()
+                .any(|value| value.contains(char::is_control))
         {
             return Err(failed(InvalidCredentials.into()));
         }

@@ -257,6 +257,10 @@ async fn unusable_profiles_are_errors() {
         (CONFIG, "orphan", "there is no AWS profile absent"),
         (CONFIG, "hollow", "a source_profile with credentials"),
         (CONFIG, "half", "needs both"),
+        ("[profile p]\naws_access_key_id =\naws_secret_access_key =", "p", "no whole source"),
+        ("[profile p]\nsource_profile = keys", "p", "no whole source"),
+        ("[profile p]\nsso_role_name = a", "p", "no whole source"),
+        ("[profile p]\nsso_session = s", "p", "[sso-session s]"),
         ("[default]\nS3CRET", "default", "config, line 2"),
         ("[default]\nS3CRET", "", "config, line 2"),
     ] {
@@ -267,6 +271,16 @@ async fn unusable_profiles_are_errors() {
             .unwrap_err();
         assert!(error.contains(cause) && !error.contains("S3CRET"), "{profile}: {error}");
     }
+}
+
+#[tokio::test]
+async fn a_missing_file_of_keys_does_not_select_the_instance_role() {
+    let (folder, home) = home(CONFIG);
+    let file = folder.file("typo").display().to_string();
+    let variables =
+        [("HOME", home.as_str()), ("AWS_PROFILE", "region"), ("AWS_SHARED_CREDENTIALS_FILE", &file)];
+    let error = MockCloud::new().login("s3://klamm", &variables).await.unwrap_err();
+    assert!(error.contains(&file), "{error}");
 }
 
 #[tokio::test]
