@@ -21,7 +21,6 @@ use super::steps::StepExecutor;
 use super::workload::StatefulSetBuilder;
 use super::{PassError, config, secrets, services};
 use crate::context::Context;
-use crate::rest::RestError;
 
 type ObjectsByBroker = BTreeMap<BrokerId, BrokerObjects>;
 

@@ -5,8 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::apps::v1::StatefulSet;
-use kube::ResourceExt;
 use serde_json::{Value, json};
 
 use super::connection::ADMIN_USER;
