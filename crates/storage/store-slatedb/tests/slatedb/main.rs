@@ -86,7 +86,7 @@ async fn calls_to_a_frozen_server_time_out() {
     // From here on, the paused clock advances whenever the runtime is idle, so deadlines expire immediately.
     tokio::time::pause();
     let error = put("shard-1/during").await.unwrap_err();
-    assert!(error.0.contains("slatedb+s3://klamm (shard-1): no response in time"), "{error}");
+    assert!(error.to_string().contains("slatedb+s3://klamm (shard-1): no response in time"), "{error}");
     assert!(blobs.list("shard-1").await.is_err());
     tokio::time::resume();
     server.kill();
