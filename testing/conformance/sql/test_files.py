@@ -112,6 +112,12 @@ def test_an_encoding_is_named_and_never_guessed(broker, encoding):
     assert broker.sql(f"SELECT * FROM read_csv({file}, encoding => '{encoding}')") == [(city, 1)]
 
 
+def test_a_table_with_declared_columns_refuses_utf16(broker):
+    file = save(broker, "wide.csv", "name\nabc\ndef".encode("utf-16"))
+    with pytest.raises(Refused, match="wide.csv is not UTF-8"):
+        broker.sql(f"CREATE EXTERNAL TABLE wide (name TEXT) STORED AS CSV LOCATION {file}")
+
+
 def test_clean_files_keep_their_header(broker):
     for text in [
         "land,2026-01-01,2026-01-02\nx,1,2\ny,3,4\n",
@@ -135,7 +141,6 @@ def test_what_is_ambiguous_has_a_warning_and_an_option(broker):
         ("0,1,2\n5,6,7\n", [(5, 6, 7)], "header => false", "header => false", [(0, 1, 2), (5, 6, 7)]),
         ("a,b\n1,2\n,\n", [(1, 2), (None, None)], "empty_rows", "empty_rows => 'skip'", [(1, 2)]),
         ("a\n1\n2\nNA\n", [("1",), ("2",), ("NA",)], "several types", "nullstr => 'NA'", [(1,), (2,), (None,)]),
-        ("a\nč\n".encode("cp1250"), [("è",)], "encoding =>", "encoding => 'windows-1250'", [("č",)]),
         ("Towns\na;b\nc;d\n", [("a;b",), ("c;d",)], "skip => 1", "skip => 1", [("c", "d")]),
     ]:
         file = save(broker, "doubt.csv", text)

@@ -102,7 +102,7 @@ async fn run_statements(args: SqlArgs, remote: &ConnectionArgs) -> Result<(), Cl
     let mut bytes = Vec::new();
     let read = tokio::io::stdin().read_to_end(&mut bytes).await;
     read.map_err(|error| CliError::failed(format!("can't read standard input: {error}")))?;
-    let unreadable = |reason| CliError::failed(format!("standard input {reason}; save the script as UTF-8"));
+    let unreadable = |reason| CliError::failed(format!("standard input {reason}"));
     runner.execute(&klamm_text_files::decode(&bytes).map_err(unreadable)?).await?;
     runner.check_is_committed()
 }

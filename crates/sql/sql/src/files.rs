@@ -30,6 +30,7 @@ use datafusion::{
     error::Result,
     logical_expr::{CreateExternalTable, DdlStatement, LogicalPlan},
 };
+use futures_util::{FutureExt as _, TryStreamExt as _};
 use klamm_sql_core::text_files::{ReadOptions, TextFormat};
 
 use self::format::DataFileFormat;
@@ -85,7 +86,10 @@ impl Scope {
             table.options.clear();
         }
         let default = match DataFileFormat::of_name(&format!(".{}", table.file_type)) {
-            Some(DataFileFormat::Text(TextFormat::Csv)) => Some(("format.newlines_in_values", "true")),
+            Some(DataFileFormat::Text(TextFormat::Csv)) => {
+                Box::pin(self.refuse_utf16(&table.locations)).await?;
+                Some(("format.newlines_in_values", "true"))
+            }
             Some(DataFileFormat::Parquet) => Some(("format.coerce_int96", parquet::INT96_UNIT)),
             _ => None,
         };
@@ -93,6 +97,31 @@ impl Scope {
             table.options.entry(name.to_owned()).or_insert_with(|| value.to_owned());
         }
         ListingTableFactory::new().create(&self.context.state(), &table).await
+    }
+
+    /// DataFusion's reader takes every CSV file for UTF-8, and would return the zero bytes of UTF-16 as text.
+    async fn refuse_utf16(&self, locations: &[String]) -> Result<()> {
+        for location in locations {
+            let files = listing::list(self, location, false).await?;
+            let starts = files.iter().map(|file| {
+                async move {
+                    Ok(chunks::chunks(file)
+                        .try_next()
+                        .await?
+                        .and_then(|chunk| chunk.first_chunk::<2>().copied()))
+                }
+                .boxed()
+            });
+            for (file, start) in files.iter().zip(parallel::join_requests(starts.collect()).await?) {
+                if let Some([0xff, 0xfe] | [0xfe, 0xff] | [0, _] | [_, 0]) = start {
+                    return plan_err!(
+                        "{} is not UTF-8, which this table's columns or options require; use read_csv",
+                        file.name
+                    );
+                }
+            }
+        }
+        Ok(())
     }
 
     async fn open_requested_files(&self, request: FileReadRequest) -> Result<Arc<dyn TableProvider>> {

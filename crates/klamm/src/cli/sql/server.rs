@@ -44,7 +44,10 @@ impl ServerAddress {
     pub(super) fn parse(text: &str) -> Result<Self, InvalidServerUrl> {
         let has_scheme = text.contains("://");
         let url = Url::parse(&if has_scheme { text.to_owned() } else { format!("http://{text}") });
-        let url = url.ok().filter(|url| ["http", "https"].contains(&url.scheme())).ok_or(InvalidServerUrl)?;
+        let mut url =
+            url.ok().filter(|url| ["http", "https"].contains(&url.scheme())).ok_or(InvalidServerUrl)?;
+        // The password is never sent, and messages quote the URL.
+        let _ = url.set_password(None);
         Ok(Self { url, has_scheme })
     }
 

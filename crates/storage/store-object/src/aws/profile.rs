@@ -58,6 +58,8 @@ impl Chain {
 pub(super) struct Profiles {
     by_name: BTreeMap<String, Profile>,
     sso_sessions: BTreeMap<String, Profile>,
+    /// The names of the ignored sections that lack `profile` in the configuration, or have it among the credentials.
+    misplaced: Vec<String>,
     /// Whether a file could not be read, although it exists or a variable names it.
     may_be_incomplete: bool,
     /// The files that were tried, for error messages.
@@ -110,7 +112,14 @@ impl Profiles {
             }
             let name = match header.strip_prefix("profile ") {
                 Some(name) if is_config => name.trim_matches('"'),
-                None if is_config && header != "default" => continue,
+                None if is_config && header != "default" => {
+                    self.misplaced.push(header.clone());
+                    continue;
+                }
+                Some(name) => {
+                    self.misplaced.push(name.to_owned());
+                    continue;
+                }
                 _ => header.as_str(),
             };
             let services = section.get("services").and_then(|name| sections.get(&format!("services {name}")));
@@ -187,8 +196,7 @@ impl Profiles {
             } else if step == 0 {
                 let is_attempt =
                     |key: &String| SOURCE_KEY_PREFIXES.iter().any(|prefix| key.starts_with(prefix));
-                // Only the configuration file has this prefix in its headers.
-                let is_misplaced = self.by_name.contains_key(&format!("profile {name}"));
+                let is_misplaced = self.misplaced.iter().any(|other| other == name);
                 if self.may_be_incomplete || is_misplaced || profile.0.keys().any(is_attempt) {
                     return Err(ProfileError::Incomplete {
                         name: name.to_owned(),

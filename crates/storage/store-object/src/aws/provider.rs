@@ -143,7 +143,7 @@ impl CredentialProvider for SdkProvider {
         let fetched = self.fetch().await.map_err(failed)?;
         let token = fetched.session_token().filter(|token| !token.is_empty());
         // `object_store` panics on a value that is not valid in an HTTP header.
-        if fetched.access_key_id().is_empty()
+        if [fetched.access_key_id(), fetched.secret_access_key()].contains(&"")
             || [fetched.access_key_id(), token.unwrap_or_default()]
                 .iter()
                 .any(|value| value.contains(char::is_control))

@@ -259,6 +259,7 @@ async fn unusable_profiles_are_errors() {
         (CONFIG, "half", "needs both"),
         ("[profile p]\naws_access_key_id =\naws_secret_access_key =", "p", "no whole source"),
         ("[profile p]\nsource_profile = keys", "p", "no whole source"),
+        ("[profile p]\n[p]\naws_access_key_id = a\naws_secret_access_key = S3CRET", "p", "no whole source"),
         ("[profile p]\nsso_role_name = a", "p", "no whole source"),
         ("[profile p]\nsso_session = s", "p", "[sso-session s]"),
         ("[default]\nS3CRET", "default", "config, line 2"),
