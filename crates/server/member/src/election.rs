@@ -54,7 +54,7 @@ pub(crate) enum Event {
     Defeat { retry_at: Duration },
 }
 
-/// What a follower finds out after a failed heartbeat.
+/// A follower's observations after a failed heartbeat.
 #[derive(Clone, Copy)]
 pub(crate) struct Silence {
     pub(crate) failed_at: Duration,

@@ -43,7 +43,7 @@ impl LabelState {
     }
 }
 
-/// What a broker has found in its stores.
+/// The labels and contents of a broker's stores.
 #[derive(Default)]
 struct Survey {
     /// They lack the object store of the class `tiered` if it does not respond, because a broker must start without it.

@@ -3,7 +3,7 @@
 /// A cluster's id.
 type ClusterId = [u8; 16];
 
-/// What a store contains.
+/// The contents of a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Contents<'a> {
     /// A label, with the store's name. A data directory has no cluster here, because its label is checked with its shards.
@@ -14,7 +14,7 @@ pub(super) enum Contents<'a> {
     Unlabelled(Unlabelled),
 }
 
-/// What a store without a label contains. It is new, or the migration has not labelled it yet.
+/// The contents of a store without a label. It is new, or the migration has not labelled it yet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Unlabelled {
     /// Nothing, or data where the metadata expects some.
@@ -28,7 +28,7 @@ pub(super) enum Unlabelled {
     NoTierMarker,
 }
 
-/// What the metadata and the configuration say about a store's role.
+/// The store that the metadata and the configuration expect for a role.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Expectation<'a> {
     /// `None` if there is no metadata.
