@@ -15,6 +15,7 @@ from fixtures import below, prefixed
 from klamm_harness import (
     DEADLINE_S,
     ENVIRONMENT,
+    KLAMM,
     PASSWORD,
     S3,
     S3_CREDENTIALS,
@@ -167,8 +168,18 @@ class Cluster:
     def start(self, compacts: bool = False) -> None:
         self.prepare(compacts)
         start_together(self.brokers)
+        # librdkafka's admin client can hang or crash while coordinators move (its issues 4605 and 5040).
+        if self.binary == KLAMM and len(self.brokers) > 1:
+            wait_for("the cluster is healthy", self.is_healthy)
         self.admin = AdminClient(self.client())
         wait_for("all brokers are listed", lambda: set(self.plain) == self.listed())
+
+    def is_healthy(self) -> bool:
+        try:
+            self.klamm("cluster", "status")
+        except RuntimeError:
+            return False
+        return True
 
     @property
     def processes(self) -> list[subprocess.Popen[bytes]]:
