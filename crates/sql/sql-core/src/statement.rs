@@ -14,8 +14,8 @@ use datafusion::{
         parser::{self, CopyToSource, DFParser},
         sqlparser::{
             ast::{
-                BinaryOperator, DollarQuotedString, Expr, Ident, JoinConstraint, JoinOperator, Value,
-                VisitMut as _, VisitorMut, visit_expressions_mut,
+                BinaryOperator, DollarQuotedString, Expr, Ident, JoinConstraint, JoinOperator, Select,
+                SelectFlavor, SelectItem, Value, VisitMut as _, VisitorMut, visit_expressions_mut,
             },
             keywords::Keyword,
             parser::ParserError,
@@ -219,6 +219,7 @@ impl Statement {
         let mut parsed = parsed.ok_or_else(|| plan_datafusion_err!("there is no statement"))?;
         let _ = visit(&mut parsed, &mut operators::JsonOperatorRewriter);
         let _ = visit(&mut parsed, &mut DollarQuoteRewriter);
+        let _ = visit(&mut parsed, &mut BareFromRewriter);
         Ok(parsed)
     }
 }
@@ -263,6 +264,21 @@ impl VisitorMut for DollarQuoteRewriter {
         {
             let tag = Some("q".repeat(text.matches('q').count() + 1));
             literal.value = Value::DollarQuotedString(DollarQuotedString { value: text.clone(), tag });
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// Rewrites `FROM t` as `SELECT * FROM t`. DataFusion would return its rows without any column.
+struct BareFromRewriter;
+
+impl VisitorMut for BareFromRewriter {
+    type Break = ();
+
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
+        if select.flavor == SelectFlavor::FromFirstNoSelect {
+            select.flavor = SelectFlavor::Standard;
+            select.projection = vec![SelectItem::Wildcard(Default::default())];
         }
         ControlFlow::Continue(())
     }
@@ -381,6 +397,16 @@ mod tests {
         assert_eq!(all.iter().map(ToString::to_string).collect::<Vec<_>>(), ["SELECT 'ä;'''", "PAUSE \"B\""]);
         assert_eq!(all[1].words(), ["pause", "B"]);
         assert!(Statement::split("SELECT '").is_err());
+    }
+
+    #[test]
+    fn a_query_without_select_has_all_columns() {
+        let parsed = |text| Statement::one(text).unwrap().parse().unwrap().to_string();
+        assert_eq!(parsed("FROM t ORDER BY a"), "SELECT * FROM t ORDER BY a");
+        assert_eq!(
+            parsed("WITH u AS (FROM t) FROM u SELECT a"),
+            "WITH u AS (SELECT * FROM t) FROM u SELECT a"
+        );
     }
 
     #[test]
