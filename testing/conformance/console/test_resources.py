@@ -82,15 +82,15 @@ def test_mistakes_stay_visible_and_files_are_decoded(broker, visit):
 
     marks = {"utf-8": codecs.BOM_UTF8, "utf-16-le": codecs.BOM_UTF16_LE, "utf-16-be": codecs.BOM_UTF16_BE}
     for encoding, mark in marks.items():
-        for start in [mark, b""]:
+        for start in [mark, b""] if encoding == "utf-8" else [mark]:
             text = topic(f"yf-{encoding}-{len(start)}") + "# größer\n"
             choose(console, start + text.replace("\n", "\r\n").encode(encoding))
             expect(console.field("YAML")).to_have_value(text)
             console.click("Preview")
             console.sees(f"topic yf-{encoding}-{len(start)}")
-    for encoding in ["latin-1", "utf-32"]:
+    for encoding in ["latin-1", "utf-32", "utf-16-le", "utf-16-be"]:
         choose(console, "# größer".encode(encoding))
-        expect(alert).to_contain_text("is not text in UTF-8 or UTF-16")
+        expect(alert).to_contain_text("is not text in UTF-8")
 
 
 def test_an_export_is_downloaded_and_a_read_only_console_only_previews(start, visit):

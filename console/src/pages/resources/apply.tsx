@@ -43,18 +43,18 @@ const COLUMNS: Column<Applied["changes"][number]>[] = [
   },
 ];
 
-/** UTF-8 or UTF-16, each with or without a byte order mark. YAML begins with ASCII, so a zero byte shows the order. */
+/** UTF-8, or UTF-16 with a byte order mark. */
 async function read(file: File): Promise<string> {
   if (file.size > FILE_BYTES_MAX) throw new Error(`The file ${file.name} has more than ${bytes(FILE_BYTES_MAX)}. Use klamm apply.`);
   const data = new Uint8Array(await file.arrayBuffer());
-  const encoding = data[0] === 0xfe || data[0] === 0 ? "utf-16be" : data[0] === 0xff || data[1] === 0 ? "utf-16le" : "utf-8";
+  const encoding = data[0] === 0xfe ? "utf-16be" : data[0] === 0xff ? "utf-16le" : "utf-8";
   try {
     const text = new TextDecoder(encoding, { fatal: true }).decode(data);
     if (!text.includes("\0")) return text;
   } catch {
     // Reported below, like UTF-32 and binary files.
   }
-  throw new Error(`The file ${file.name} is not text in UTF-8 or UTF-16.`);
+  throw new Error(`The file ${file.name} is not text in UTF-8, or in UTF-16 with a byte order mark.`);
 }
 
 /** The editor has no line numbers, so each mistake quotes its line of the text that was sent. */
