@@ -68,7 +68,7 @@ def test_upgrades_one_broker_at_a_time_and_raises_the_format_level(ns):
 
     pods = cluster.pods()
     cluster.change(formatLevel=99)
-    cluster.stalled("FormatLevelUnsupported", "the cluster is at 1")
+    cluster.stalled("FormatLevelUnsupported", "the cluster is at 4")
     newest = cluster.ask("cluster", "upgrade", "--dry-run")["target_level"]
     cluster.change(formatLevel=newest)
     cluster.ready()
