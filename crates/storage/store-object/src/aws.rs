@@ -126,6 +126,9 @@ impl Selection {
                     let chain = Profiles::load(&options)?
                         .chain(&name)?
                         .ok_or_else(|| ProfileError::Emptied(name.clone()))?;
+                    if chain.machine_variables == Some("AWS_EC2_") && flag(&options, METADATA_DISABLED)? {
+                        return Err(ConfigError::NoCredentials);
+                    }
                     Ok(sdk(chain.machine_variables.as_slice(), chain.config))
                 })?
             }

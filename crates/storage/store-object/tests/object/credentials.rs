@@ -285,6 +285,16 @@ async fn a_missing_file_of_keys_does_not_select_the_instance_role() {
 }
 
 #[tokio::test]
+async fn a_role_does_not_ask_a_disabled_metadata_service() {
+    let (_folder, home) = home(CONFIG);
+    for value in ["true", "1", "yes"] {
+        let variables =
+            [("HOME", home.as_str()), ("AWS_PROFILE", "machine"), ("AWS_EC2_METADATA_DISABLED", value)];
+        assert!(MockCloud::new().open("s3://klamm", &variables).is_err(), "{value}");
+    }
+}
+
+#[tokio::test]
 async fn variables_override_the_default_profile() {
     let (cloud, (_folder, home)) = (MockCloud::new(), home(CONFIG));
     for (key, one, other) in [
