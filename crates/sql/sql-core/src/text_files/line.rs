@@ -123,7 +123,10 @@ impl TopicCsvDialect {
         }
         let text = match UTF_8.decode(value) {
             (text, _, false) => text,
-            _ if self.is_windows_1252 => WINDOWS_1252.decode(value).0,
+            (_, encoding, _) if self.is_windows_1252 && encoding == UTF_8 => {
+                let unmarked = value.strip_prefix("\u{feff}".as_bytes()).unwrap_or(value);
+                WINDOWS_1252.decode_without_bom_handling(unmarked).0
+            }
             _ => return None,
         };
         Some(match text {
@@ -183,4 +186,12 @@ fn find_header(rows: &[Vec<Cow<'_, str>>]) -> Option<Vec<String>> {
     let needed = if *found == rows[0] { 1 } else { 2 };
     (is_unique && (0..found.len()).filter(is_typed_column).count() >= needed)
         .then(|| found.iter().map(|name| name.to_string()).collect())
+}
+
+#[cfg(test)]
+#[test]
+fn a_stored_layout_reads_windows_1252_after_a_byte_order_mark() {
+    let stored = TopicCsvDialect { is_windows_1252: true, ..TopicCsvDialect::default() };
+    assert_eq!(stored.text(b"\xef\xbb\xbfK\xf6ln").as_deref(), Some("Köln"));
+    assert_eq!(stored.text(b"\xff\xfeK"), None);
 }
