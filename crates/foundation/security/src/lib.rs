@@ -4,7 +4,6 @@
 //! - [`Roles`] stores the members of roles, and [`Subject`] combines a user with its groups and roles.
 //! - [`session`] signs console sessions, and tracks the ones that were logged out.
 //! - [`Credential`] is the stored form of a password. [`scram`] and [`plain`] are the SASL mechanisms that check it.
-//! - [`msk`] signs the tokens for a login at Amazon MSK.
 //! - [`Quotas`] stores the rate limits of users, clients and addresses.
 //! - [`PrincipalMapper`] maps the subject of a client's certificate to a principal name (KIP-371).
 //! - [`KerberosRules`] maps a Kerberos principal to a short name.

@@ -145,7 +145,7 @@ impl ReadReplica {
         &mut self,
         checkpoint: &Checkpoint,
     ) -> Result<Vec<CompressedSegment>, RecoverError> {
-        // No owner has epoch 0, so the store reports a deleted segment as `Gone` rather than as data loss.
+        // No owner has epoch 0, so the store reports a deleted segment as `Absent` rather than as data loss.
         self.chunks = checkpoint.init_segment_store(&self.store, Epoch(0)).await??;
         Ok(self.store.segments.list_except(&[]).await?)
     }

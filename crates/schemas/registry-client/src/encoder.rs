@@ -26,7 +26,7 @@ pub struct SchemaChoice {
 /// The reason why a record can't be encoded.
 #[derive(Debug, thiserror::Error)]
 pub enum EncodeError {
-    /// The text does not describe a record. The message comes from [`json::parse`], whose released signature returns only text.
+    /// The text does not describe a record.
     #[error("{0}")]
     RecordSyntax(json::InvalidRecord),
     /// The text is not a JSON object.

@@ -275,7 +275,7 @@ impl RemoteShard {
         })
     }
 
-    /// Returns the error for a missing blob: `Gone` if this owner or a later one may have deleted it, and `Damaged` if the store lost it.
+    /// Returns the error for a missing blob: `Absent` if this owner or a later one may have deleted it, and `Damaged` if the store lost it.
     pub(crate) async fn missing_blob_error(&self, id: SegmentId, name: &str) -> StorageError {
         if !self.table.lock().is_stored(id) {
             return StorageError::Absent(Item::Segment(id));

@@ -97,7 +97,7 @@ async fn a_sweep_removes_what_earlier_owners_left() {
     assert_eq!(left, [name(5), name(6), format!("{folder}/segments/another")]);
 }
 
-/// A replaced owner that can't find a segment gets `Gone`. Only the current owner reports a missing segment as damage.
+/// A replaced owner that can't find a segment gets `Absent`. Only the current owner reports a missing segment as damage.
 #[tokio::test]
 async fn missing_segment_is_damage_unless_a_successor_took_over() {
     use klamm_model::{Epoch, Slot, TopicId};

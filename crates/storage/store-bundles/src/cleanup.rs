@@ -15,7 +15,6 @@ use tokio::{sync::watch, time::sleep};
 use crate::{
     driver::read_head,
     format::{FOLDER, LogId, SEAL, WriterId},
-    reader::driver_error,
     state::{ClosedLog, Shared, State, raise},
 };
 
@@ -68,11 +67,11 @@ async fn delete_unneeded_logs(shared: &Shared) -> Result<(), StorageError> {
         }
     }
     for id in uncertain {
-        let blobs = shared.blobs.list(&id.folder()).await.map_err(driver_error)?;
+        let blobs = shared.blobs.list(&id.folder()).await?;
         names.extend(blobs.into_iter().filter(|blob| blob.bytes != SEAL.len() as u64).map(|blob| blob.name));
     }
     if !names.is_empty() {
-        shared.blobs.delete(&names).await.map_err(driver_error)?;
+        shared.blobs.delete(&names).await?;
     }
     shared.state.lock().closed.retain(|id, _| ids.binary_search(id).is_err());
     Ok(())
@@ -103,7 +102,7 @@ async fn adopt_abandoned_logs(
     shared: &Shared,
     live: &watch::Receiver<LiveWriters>,
 ) -> Result<(), StorageError> {
-    let blobs = shared.blobs.list(FOLDER).await.map_err(driver_error)?;
+    let blobs = shared.blobs.list(FOLDER).await?;
     let unsealed = blobs.iter().filter(|blob| blob.bytes != SEAL.len() as u64);
     let logs: BTreeMap<_, _> = unsealed.filter_map(|blob| LogId::parse(&blob.name)).collect();
     let mut result = Ok(());

@@ -67,10 +67,6 @@ pub(crate) struct LogReader {
     cache: Mutex<PrefixCache>,
 }
 
-pub(crate) fn driver_error(error: StorageError) -> StorageError {
-    error
-}
-
 impl LogReader {
     pub(crate) fn new(blobs: Arc<dyn Blobs>) -> Self {
         Self { blobs, cache: Mutex::default() }
@@ -90,7 +86,7 @@ impl LogReader {
         };
         match cell.get_or_try_init(read).await {
             Ok(prefix) => Ok(Some(prefix.clone())),
-            Err(uncached) => uncached.map_err(driver_error),
+            Err(uncached) => uncached,
         }
     }
 
@@ -121,14 +117,14 @@ impl LogReader {
             // A slice would pin the entries of other shards.
             return Ok(Some(Bytes::copy_from_slice(entry)));
         }
-        let entry = self.blobs.get_range(&log.bundle_name(number), range).await.map_err(driver_error)?;
+        let entry = self.blobs.get_range(&log.bundle_name(number), range).await?;
         // A late seal can take the number of a deleted bundle.
         Ok(entry.filter(|entry| !entry.is_empty()))
     }
 
     /// Lists the sizes of a log's bundles and seals, by their numbers.
     async fn list(&self, log: LogId) -> Result<BTreeMap<u32, u64>, StorageError> {
-        let blobs = self.blobs.list(&log.folder()).await.map_err(driver_error)?;
+        let blobs = self.blobs.list(&log.folder()).await?;
         Ok(blobs.iter().filter_map(|blob| Some((LogId::parse(&blob.name)?.1?, blob.bytes))).collect())
     }
 

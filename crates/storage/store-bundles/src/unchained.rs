@@ -15,7 +15,6 @@ use klamm_store::{
 use crate::{
     driver::confirm_direct,
     format::{DecodeError, FOLDER, LogId, SEAL, split_link},
-    reader::driver_error,
     state::Shared,
 };
 
@@ -28,7 +27,7 @@ pub(crate) struct UnchainedDriver {
 impl UnchainedDriver {
     /// Reads the directories of all bundles. It skips damaged ones, whose entries then count as missing.
     pub(crate) async fn open(shared: Arc<Shared>, shard: ShardId) -> Result<Self, StorageError> {
-        let blobs = shared.blobs.list(FOLDER).await.map_err(driver_error)?;
+        let blobs = shared.blobs.list(FOLDER).await?;
         let bundles = blobs.iter().filter(|blob| blob.bytes != SEAL.len() as u64);
         let last_bundles: BTreeMap<_, _> = bundles
             .filter_map(|blob| LogId::parse(&blob.name))
