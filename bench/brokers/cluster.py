@@ -14,7 +14,7 @@ from pathlib import Path
 
 from klamm_harness import claim_address, claim_port
 
-from . import usage
+from . import security, usage
 from .processes import Command, Server
 from .subjects import BUCKET, Node, Subject, http_get, minio_environment, s3_environment
 from .waiting import wait_for
@@ -87,7 +87,9 @@ class Cluster:
 
 
 @contextmanager
-def launch(subject: Subject, count: int, delay_ms: float | None, folder: Path) -> Iterator[Cluster]:
+def launch(
+    subject: Subject, count: int, delay_ms: float | None, folder: Path, settings: Sequence[str] = (), secure: bool = False
+) -> Iterator[Cluster]:
     """Starts the processes in a new folder, and removes both at the end. The brokers may not serve yet."""
     with ExitStack() as stack:
         data = folder / "data"
@@ -99,10 +101,13 @@ def launch(subject: Subject, count: int, delay_ms: float | None, folder: Path) -
             stack.callback(server.kill)
             return server
 
+        if secure:
+            security.write_certificate(folder)
         nodes = []
         for index in range(count):
             client, peer, proxy, controller = (claim_port(stack) for _ in range(4))
-            nodes.append(Node(index + 1, data / str(index + 1), client, peer, peer if delay_ms is None else proxy, controller))
+            ports = (client, peer, peer if delay_ms is None else proxy, controller)
+            nodes.append(Node(index + 1, data / str(index + 1), *ports, settings, claim_port(stack) if secure else None))
         helpers, endpoint = [], ""
         if delay_ms is not None:
             routes = [f"{node.advertised_peer_port}:{node.peer_port}" for node in nodes]

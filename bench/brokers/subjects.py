@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from . import tools
+from . import security, tools
 from .errors import BenchError
 from .processes import ENVIRONMENT, Command, run
 
@@ -22,7 +22,9 @@ S3_KEY = "klamm-bench"
 
 @dataclass(frozen=True)
 class Node:
-    """One broker's folder and ports. `advertised_peer_port` is the proxy's, if there is one."""
+    """One broker's folder and ports. `advertised_peer_port` is the proxy's, if there is one.
+
+    `settings` have the same meaning in Klamm and Kafka. With a `secure_port`, the broker has a second listener, for TLS and SCRAM."""
 
     id: int
     data: Path
@@ -30,6 +32,16 @@ class Node:
     peer_port: int
     advertised_peer_port: int
     controller_port: int
+    settings: Sequence[str] = ()
+    secure_port: int | None = None
+
+    @property
+    def cluster_folder(self) -> Path:
+        return self.data.parent.parent
+
+    def listeners(self, others: Sequence[str]) -> list[str]:
+        secure = [f"SASL_SSL://127.0.0.1:{self.secure_port}"] if self.secure_port else []
+        return [f"PLAINTEXT://127.0.0.1:{self.client_port}", *secure, *others]
 
 
 @dataclass(frozen=True)
@@ -55,14 +67,15 @@ def klamm(
 
     def command(node: Node, nodes: list[Node], endpoint: str) -> Command:
         http = f"127.0.0.1:{node.controller_port}" if with_http else ""
-        listen = ",".join([f"PLAINTEXT://127.0.0.1:{node.client_port}", *listeners]) if listeners else f"127.0.0.1:{node.client_port}"
+        listen = ",".join(node.listeners(listeners))
         words: list[str | Path] = [binary, "serve", "--listen", listen, "--http", http, "--data", node.data]
         if endpoint:
             words += ["--store", f"s3://{BUCKET}/cluster?endpoint={endpoint}"]
         if len(nodes) > 1:
             words += ["--cluster", ",".join(f"127.0.0.1:{each.advertised_peer_port}" for each in nodes)]
             words += ["-c", f"node.id={node.id}", "-c", f"peer.listen=127.0.0.1:{node.peer_port}"]
-        return [*words, *(word for setting in settings for word in ("-c", setting))]
+        secure = security.klamm_settings(node.cluster_folder) if node.secure_port else []
+        return [*words, *(word for setting in (*node.settings, *secure, *settings) for word in ("-c", setting))]
 
     version = ", ".join([run([binary, "--version"]).splitlines()[0], *settings, *(["over MinIO"] if minio else [])])
     return Subject(label, version, command, minio=minio, profiled=True)
@@ -70,7 +83,7 @@ def klamm(
 
 def kafka_properties(node: Node, nodes: list[Node], listeners: Sequence[str]) -> str:
     """Defaults, but for the addresses, and that the files of deleted topics go after a second and not after a minute."""
-    clients = ",".join([f"PLAINTEXT://127.0.0.1:{node.client_port}", *listeners])
+    clients = ",".join(node.listeners(listeners))
     properties = {
         "process.roles": "broker,controller",
         "node.id": node.id,
@@ -89,6 +102,8 @@ def kafka_properties(node: Node, nodes: list[Node], listeners: Sequence[str]) ->
         "log.segment.delete.delay.ms": 1000,
         "log.initial.task.delay.ms": 1000,
     }
+    if node.secure_port:
+        properties |= security.kafka_settings(node.cluster_folder)
     return "".join(f"{key}={value}\n" for key, value in properties.items())
 
 
@@ -102,8 +117,8 @@ def kafka(
     listeners: Sequence[str] = (),
 ) -> Subject:
     def command(node: Node, nodes: list[Node], _endpoint: str) -> Command:
-        properties = node.data.parent.parent / f"kafka-{node.id}.properties"
-        properties.write_text(kafka_properties(node, nodes, listeners) + "".join(f"{setting}\n" for setting in settings))
+        properties = node.cluster_folder / f"kafka-{node.id}.properties"
+        properties.write_text(kafka_properties(node, nodes, listeners) + "".join(f"{setting}\n" for setting in (*node.settings, *settings)))
         storage_tool = ["java", "-XX:TieredStopAtLevel=1", QUIET_JAVA, "-cp", class_path, "kafka.tools.StorageTool"]
         run([*storage_tool, "format", "-t", "AAAAAAAAQACAAAAAAAAAAQ", "-c", properties], ENVIRONMENT)
         return ["java", *jvm, QUIET_JAVA, "-cp", class_path, "kafka.Kafka", properties]

@@ -36,6 +36,13 @@ def read_bytes(pid: int) -> int:
     return next(int(line.split()[1]) for line in Path(f"/proc/{pid}/io").read_text().splitlines() if line.startswith("read_bytes"))
 
 
+def device_writes(folder: Path) -> int | None:
+    """The write operations of all processes on the folder's block device, if it is on one."""
+    number = folder.stat().st_dev
+    counters = Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}/stat")
+    return int(counters.read_text().split()[4]) if counters.exists() else None
+
+
 def connections(port: int) -> int:
     """Established TCP connections to a local port."""
     sockets = (line.split() for table in Path("/proc/net").glob("tcp*") for line in table.read_text().splitlines())

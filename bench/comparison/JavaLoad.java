@@ -5,8 +5,6 @@ import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
 import java.nio.charset.StandardCharsets;
-import java.nio.file.Files;
-import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.HashMap;
@@ -94,9 +92,7 @@ public final class JavaLoad {
         int size = job.number("record_bytes"), records = job.number("records");
         int rate = job.number("rate"), spread = job.number("round_robin"), untimed = job.number("partitions");
         String topic = job.text("topic");
-        byte[] data = Files.readAllBytes(Path.of(job.text("values")));
-        byte[][] values = IntStream.range(0, data.length / size)
-                .mapToObj(index -> Arrays.copyOfRange(data, index * size, (index + 1) * size)).toArray(byte[][]::new);
+        byte[][] values = Values.read(job).all();
         long[] checksums = Arrays.stream(values).mapToLong(JavaLoad::crc).toArray();
         long[] latenciesNs = new long[rate > 0 ? records : 0];
         long limitNs = (long) (Double.parseDouble(job.text("seconds")) * SECOND_NS), checksum = checksums[0] * untimed, tookNs, usedNs;

@@ -1,13 +1,15 @@
 // A paced load of single records by the Java client, with readers at the tail. The clients stay from `start-steady` until
-// `stop-steady`; each `run-steady` is one round. librdkafka_steady.py is the same load by librdkafka.
+// `stop-steady`; each `run-steady` is one round. librdkafka_steady.py is the same load by librdkafka, without keys and backlog.
 
-import java.nio.ByteBuffer;
+import java.io.IOException;
+import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
 import java.util.Random;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
@@ -47,26 +49,38 @@ final class SteadyLoad {
     private final AtomicReference<Exception> failure = new AtomicReference<>();
     private final String topic;
     private final int partitions;
-    /** A value is these bytes, with its sequence number in the first eight. */
-    private final byte[] filler;
+    private final int keys;
+    private final Values values;
+    /** Null if the load has no backlog. */
+    private final BacklogReader backlog;
+    private final Random random = new Random(0);
     private volatile Round round;
     private long sent;
 
-    SteadyLoad(JavaLoad.Job job) {
+    SteadyLoad(JavaLoad.Job job) throws IOException {
         topic = job.text("topic");
         partitions = job.number("partitions");
-        filler = new byte[job.number("record_bytes")];
-        new Random(0).nextBytes(filler);
+        keys = job.number("keys");
+        values = Values.read(job);
         while (producers.size() < job.number("producers")) {
             producers.add(new KafkaProducer<>(job.config(), new ByteArraySerializer(), new ByteArraySerializer()));
         }
         var assignment = IntStream.range(0, partitions).mapToObj(partition -> new TopicPartition(topic, partition)).toList();
-        Map<String, Object> config = Map.of("bootstrap.servers", job.text("bootstrap"));
+        backlog = job.number("backlog") == 1 ? new BacklogReader(job.config(), assignment, values) : null;
         while (readers.size() < job.number("readers")) {
             int index = readers.size();
+            boolean subscribes = job.number("subscribe") == 1;
+            var config = job.config();
+            if (subscribes) {
+                config.putAll(Map.of("group.id", topic + "-" + index, "auto.offset.reset", "earliest"));
+            }
             var reader = new KafkaConsumer<>(config, new ByteArrayDeserializer(), new ByteArrayDeserializer());
-            reader.assign(assignment);
-            reader.endOffsets(assignment).forEach(reader::seek);
+            if (subscribes) {
+                reader.subscribe(List.of(topic));
+            } else {
+                reader.assign(assignment);
+                reader.endOffsets(assignment).forEach(reader::seek);
+            }
             readers.add(reader);
             var thread = new Thread(() -> read(reader, index));
             thread.setDaemon(true);
@@ -79,11 +93,7 @@ final class SteadyLoad {
         try (reader) {
             while (true) {
                 for (var each : reader.poll(Duration.ofSeconds(TIMEOUT_S))) {
-                    byte[] value = each.value();
-                    if (!Arrays.equals(value, Long.BYTES, value.length, filler, Long.BYTES, filler.length)) {
-                        throw new IllegalStateException("partition " + each.partition() + " has a wrong value at offset " + each.offset());
-                    }
-                    round.arrived(round.readNs[index], ByteBuffer.wrap(value).getLong());
+                    round.arrived(round.readNs[index], values.sequenceOf(each));
                 }
             }
         } catch (WakeupException stopped) {
@@ -101,14 +111,16 @@ final class SteadyLoad {
         var missing = new CountDownLatch(records * (1 + readers.size()));
         var current = new Round(sent, System.nanoTime(), job.number("rate"), new long[records], new long[readers.size()][records], missing);
         round = current;
+        var drained = backlog == null ? CompletableFuture.completedFuture(null) : backlog.drain(Math.toIntExact(sent));
         for (int index = 0; index < records && failure.get() == null; index++) {
             long sequence = sent++;
             while (current.planned(sequence) - System.nanoTime() > 0) {
                 LockSupport.parkNanos(current.planned(sequence) - System.nanoTime());
             }
             Integer partition = roundRobin ? Integer.valueOf((int) (sequence / producers.size() % partitions)) : null;
-            byte[] value = ByteBuffer.wrap(filler.clone()).putLong(sequence).array();
-            producers.get(index % producers.size()).send(new ProducerRecord<>(topic, partition, null, value), (metadata, error) -> {
+            byte[] key = keys == 0 ? null : ("key-" + random.nextInt(keys)).getBytes(StandardCharsets.UTF_8);
+            var record = new ProducerRecord<>(topic, partition, key, values.of(sequence));
+            producers.get(index % producers.size()).send(record, (metadata, error) -> {
                 if (error != null) {
                     failure.compareAndSet(null, error);
                 } else {
@@ -123,6 +135,7 @@ final class SteadyLoad {
         if (!complete) {
             throw new IllegalStateException(missing.getCount() + " acknowledgements or reads are missing after " + TIMEOUT_S + " s");
         }
+        drained.get(TIMEOUT_S, TimeUnit.SECONDS);
         return Map.of("seconds", (System.nanoTime() - current.began) / 1e9, "cpu_s", (JavaLoad.cpuNs() - beganCpuNs) / 1e9,
                 "p50_ms", quantileMs(0.5, current.acknowledgedNs), "p99_ms", quantileMs(0.99, current.acknowledgedNs),
                 "read_p99_ms", quantileMs(0.99, current.readNs));
@@ -136,6 +149,9 @@ final class SteadyLoad {
     Map<String, Number> stop() throws InterruptedException {
         readers.forEach(KafkaConsumer::wakeup);
         producers.forEach(producer -> producer.close(Duration.ZERO));
+        if (backlog != null) {
+            backlog.close();
+        }
         for (Thread thread : threads) {
             thread.join();
         }

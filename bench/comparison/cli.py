@@ -1,6 +1,7 @@
 """Compares Klamm with Apache Kafka on one and on three brokers, under the same loads in one run.
 
   bench/run compare-brokers                                     the main table
+  bench/run compare-brokers --rows production                   keyed records, groups, retention and a backlog together
   bench/run compare-brokers --rows clients,latency              default librdkafka and Java clients
   bench/run compare-brokers --rows everyday                     single records, idle partitions and old data
   bench/run compare-brokers --rows groups                       a queue, and a large consumer group
@@ -69,6 +70,7 @@ def parse() -> argparse.Namespace:
     add("--members", type=int, metavar="N", help="the members of settle-x1, which has ten partitions for each (default: 200)")
     add("--background-seconds", type=positive, default=0, metavar="N", help="the least wait between writing and reading in cold-x1")
     add("--read-iops", type=int, metavar="N", help="limit the brokers' disk reads per second in cold-x1, with a temporary cgroup")
+    add("--cloud-disk", action="store_true", help="limit each broker's disk to 3,000 operations and 125 MB a second, with a cgroup")
     add("--rounds-max", type=int, metavar="N", help="the most rounds of a row (default: 12)")
     add("--warm-seconds", type=positive, default=60, metavar="N", help="after five rounds, a row ends at this time (default: %(default)s)")
     add("--jvm-seconds", type=positive, default=0, metavar="N", help="Kafka first runs each row this long for each of its brokers")
@@ -181,9 +183,11 @@ def compare(arguments: argparse.Namespace, rows: list[Row]) -> int:
         about = f"{usage.machine()}; {versions}. Medians of the last three rounds{', which were short (--quick)' * arguments.quick}."
         if arguments.read_iops:
             about += f" cold-x1 is limited to {arguments.read_iops:,} disk reads per second."
+        if arguments.cloud_disk:
+            about += " Each broker has the limits of a cloud disk."
         results = report.Results(about, {subject.label: subject.version for subject in chosen}, rows)
         try:
-            limits = (arguments.rounds_max, arguments.warm_seconds, arguments.jvm_seconds)
+            limits = (arguments.rounds_max, arguments.warm_seconds, arguments.jvm_seconds, arguments.cloud_disk)
             Runner(loads, results, *limits, arguments.perf, arguments.perf_args).run(chosen)
         except KeyboardInterrupt:
             results.about += " The run was interrupted."
@@ -203,7 +207,7 @@ def main() -> int:
         if not arguments.list:
             return compare(arguments, rows)
         for row in rows:
-            print(f"{row.name:30}{row.group:10}{row.about}")
+            print(f"{row.name:30}{row.group:12}{row.about}")
         return 0
     except (BenchError, OSError) as error:
         print(f"bench/run compare-brokers: {error}", file=sys.stderr)

@@ -12,7 +12,7 @@ from itertools import pairwise
 from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
+from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec, ScramCredentialInfo, ScramMechanism, UserScramCredentialUpsertion
 
 Job = dict[str, str]
 Reply = dict[str, float]
@@ -218,8 +218,16 @@ def delete(job: Job) -> Reply:
     return {}
 
 
+def create_user(job: Job) -> Reply:
+    admin, name = admin_client(job), job["user"]
+    credential = ScramCredentialInfo(ScramMechanism[job["mechanism"].replace("-", "_")], 4096)
+    user = UserScramCredentialUpsertion(name, credential, job["password"].encode())
+    retried(lambda: admin.alter_user_scram_credentials([user], request_timeout=10)[name].result())
+    return {}
+
+
 def main() -> None:
-    operations = {each.__name__: each for each in (produce, read, describe, watch_leaders, create, delete)}
+    operations = {each.__name__: each for each in (produce, read, describe, watch_leaders, create, delete, create_user)}
     for line in sys.stdin:
         job = dict(field.split("=", 1) for field in line.rstrip("\n").split("\t"))
         try:

@@ -37,7 +37,7 @@ class Metric(Enum):
     SETTLE_CPU = "until stable, CPU s"
     SETTLE_TIME = "until stable, s"
     QUEUE_CPU = "CPU µs/record"
-    QUEUE_RATE = "records/s"
+    RECORD_RATE = "records/s"
     CONSUMER_CPU = "the consumers' own CPU µs/record"
     BROKER_LOAD = "brokers, % of a core"
     CLIENT_LOAD = "clients, % of a core"
@@ -51,6 +51,8 @@ class Metric(Enum):
     PARTITION_MEMORY = "added memory per partition, kB"
     LOAD_WITHOUT_RECORDS = "brokers without records, % of a core"
     FIRST_WRITE = "until a broker accepts a write, s"
+    DEVICE_WRITES = "writes to the device per second"
+    PEAK_RATE = "highest rate, records/s"
 
 
 class Scenario(Enum):
@@ -64,6 +66,8 @@ class Scenario(Enum):
     STEADY = auto()
     COLD = auto()
     SCALE = auto()
+    PRODUCTION = auto()
+    PEAK = auto()
 
 
 @dataclass(frozen=True)
@@ -83,12 +87,19 @@ class Workload:
     round_robin: bool = False
     producer: Config = ()
     consumer: Config = ()
+    topic: Config = ()
+    # Settings of the brokers, each KEY=VALUE.
+    settings: tuple[str, ...] = ()
+    # Whether clients log in with SCRAM, and they and the brokers use TLS.
+    secure: bool = False
     records_per_s: int = 0
     # Of the consumer group or share group.
     members: int = 0
     # Separate clients of a steady load. Each reader reads all partitions.
     producers: int = 1
     readers: int = 0
+    # The number of distinct keys of a steady load. Its records have none by default.
+    keys: int = 0
     # Consumer groups of one member, each with its own topic of `partitions`.
     groups: int = 0
     # All connections to the broker. Those that the clients do not need are idle.
@@ -116,6 +127,8 @@ class Row:
 
 IDEMPOTENT: Config = (("enable.idempotence", "true"), ("acks", "all"))
 PARTITIONS_PER_MEMBER = 10
+# Of the production load. Its backlog must be younger than the retention.
+RETENTION_S, P99_MS_MAX = 30, 50
 
 
 def full_batches(scenario: Scenario, brokers: int, partitions: int, batch_bytes: int, megabytes: float) -> Workload:
@@ -159,7 +172,7 @@ def settling(members: int) -> Workload:
 
 def group_rows() -> Iterator[Row]:
     queue = Workload(Scenario.QUEUE, 1, 4, megabytes=50, client="java", record_bytes=100, json_values=False, members=8)
-    metrics = (Metric.QUEUE_CPU, Metric.QUEUE_RATE, Metric.CONSUMER_CPU)
+    metrics = (Metric.QUEUE_CPU, Metric.RECORD_RATE, Metric.CONSUMER_CPU)
     yield Row("queue-x1", "groups", "8 share consumers accept the records of 4 partitions", queue, metrics)
     # After the other rows of one broker, because the deletion of so many partitions keeps Kafka busy.
     about = "200 members of the consumer protocol join at once, 2,000 partitions"
@@ -192,6 +205,21 @@ def everyday_rows() -> Iterator[Row]:
         yield Row(f"tail-{partitions}-{client}-x1", "everyday", about, workload, metrics)
 
 
+def production_rows(brokers: int, secure: bool) -> Iterator[Row]:
+    kind, lz4 = ("secure", (("compression.type", "lz4"),)) if secure else ("plain", ())
+    rate = 3000 if brokers == 1 else 1000
+    base = Workload(Scenario.PRODUCTION, brokers, 100, megabytes=0, client="java", records_per_s=rate, producer=lz4, secure=secure)
+    retention = (("retention.ms", str(1000 * RETENTION_S)), ("segment.ms", "10000"))
+    base = replace(base, producers=10, readers=3, keys=100_000, topic=retention, settings=("log.retention.check.interval.ms=5000",))
+    costs = (Metric.SWITCHES, Metric.DISK_WRITTEN, Metric.DEVICE_WRITES, Metric.P50, Metric.P99, Metric.READ_P99, Metric.CLIENT_LOAD)
+    about = f"10 producers of keyed records and 4 readers{', TLS, SCRAM and lz4' * secure}"
+    for name, partitions in (("light", 100), ("wide", 1000)):
+        workload, details = replace(base, partitions=partitions), f"{rate:,} records/s to {partitions:,} partitions"
+        yield Row(f"{name}-{kind}-x{brokers}", "production", f"{about}; {details}", workload, (Metric.BROKER_LOAD, *costs))
+    peak, metrics = replace(base, scenario=Scenario.PEAK, seconds=4), (Metric.PEAK_RATE, Metric.RECORD_CPU, *costs)
+    yield Row(f"peak-{kind}-x{brokers}", "production", f"{about}; the highest rate with a p99 below {P99_MS_MAX} ms", peak, metrics)
+
+
 def scale_rows() -> Iterator[Row]:
     metrics = (Metric.RECORD_CPU, Metric.PARTITION_MEMORY, Metric.MEMORY, Metric.LOAD_WITHOUT_RECORDS, Metric.READ_P99, Metric.CLIENT_LOAD)
     # A round is as long as the consumers' commit interval.
@@ -211,6 +239,8 @@ def all_rows() -> Iterator[Row]:
         metrics = (Metric.P99_WITH_READER, Metric.P99, Metric.P99_GROWTH)
         yield Row(f"catch-up-x{brokers}", "latency", "1,000 records/s while a reader catches up from disk", workload, metrics)
     yield from everyday_rows()
+    for brokers, secure in product((1, 3), (False, True)):
+        yield from production_rows(brokers, secure)
     yield from group_rows()
     yield from scale_rows()
     # Last, because it restarts a broker, which is then cold.

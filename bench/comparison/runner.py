@@ -7,6 +7,7 @@ from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass, replace
 from itertools import zip_longest
 from pathlib import Path
+from typing import NamedTuple
 
 from brokers import usage
 from brokers.cluster import Cluster, launch
@@ -14,7 +15,7 @@ from brokers.errors import BenchError
 from brokers.subjects import Subject
 from brokers.waiting import wait_for
 
-from . import cold, perf, scale, scenarios, steady
+from . import cold, perf, production, scale, scenarios, steady, throttle
 from .report import Results, number
 from .rounds import Round, finished
 from .rows import Row, Scenario, Workload
@@ -37,7 +38,26 @@ SCENARIOS = {
     Scenario.STEADY: steady.steady,
     Scenario.COLD: cold.cold,
     Scenario.SCALE: scale.scale,
+    Scenario.PRODUCTION: production.fixed_rate,
+    Scenario.PEAK: production.peak_rate,
 }
+
+
+class Shape(NamedTuple):
+    """Rows of one shape share a cluster. `owner` names a row that needs one of its own."""
+
+    brokers: int
+    delay_ms: float | None
+    settings: tuple[str, ...]
+    secure: bool
+    owner: str
+
+
+def shape_of(row: Row) -> Shape:
+    workload = row.workload
+    # Memory for each partition can only be measured on a new broker.
+    owner = row.name if workload.scenario is Scenario.SCALE else ""
+    return Shape(workload.brokers, workload.delay_ms, workload.settings, workload.secure, owner)
 
 
 @dataclass(frozen=True)
@@ -47,24 +67,26 @@ class Runner:
     rounds_max: int
     warm_seconds: float
     jvm_seconds: float
+    has_cloud_disks: bool
     perf_folder: Path | None
     perf_arguments: Sequence[str]
 
     def run(self, subjects: Sequence[Subject]) -> None:
-        shapes: dict[tuple[int, float | None, str], dict[Workload, list[Row]]] = {}
+        shapes: dict[Shape, dict[Workload, list[Row]]] = {}
         for row in self.results.rows:
-            # Memory for each partition can only be measured on a new broker.
-            owner = row.name if row.workload.scenario is Scenario.SCALE else ""
-            shapes.setdefault((row.workload.brokers, row.workload.delay_ms, owner), {}).setdefault(row.workload, []).append(row)
-        for (brokers, delay_ms, _), workloads in shapes.items():
+            shapes.setdefault(shape_of(row), {}).setdefault(row.workload, []).append(row)
+        for shape, workloads in shapes.items():
             for subject in subjects:
-                if brokers == 1 or not subject.minio:
-                    self.run_cluster(subject, brokers, delay_ms, workloads)
+                if shape.brokers == 1 or not subject.minio:
+                    self.run_cluster(subject, shape, workloads)
 
-    def run_cluster(self, subject: Subject, brokers: int, delay_ms: float | None, workloads: dict[Workload, list[Row]]) -> None:
+    def run_cluster(self, subject: Subject, shape: Shape, workloads: dict[Workload, list[Row]]) -> None:
+        brokers, folder = shape.brokers, self.loads.folder / "cluster"
         with ExitStack() as stack:
             try:
-                cluster = stack.enter_context(launch(subject, brokers, delay_ms, self.loads.folder / "cluster"))
+                cluster = stack.enter_context(launch(subject, brokers, shape.delay_ms, folder, shape.settings, shape.secure))
+                for pid in cluster.pids() if self.has_cloud_disks else []:
+                    stack.enter_context(throttle.limit([pid], [cluster.data], throttle.CLOUD_DISK))
                 cluster.wait_for_listeners()
                 with new_topic(cluster, self.loads, Workload(Scenario.IDLE, brokers, 1, json_values=False)):
                     cluster.start_s = time.monotonic() - cluster.launched_at

@@ -47,7 +47,7 @@ def set_up(context: Context) -> Load:
     job = {"bootstrap": cluster.bootstrap, "partitions": workload.partitions, "replicas": 1}
     for name in names:
         context.loads.admin.call({"operation": "create", "topic": name, **job}, cluster.subject.topic_config.items())
-    load = steady.start_clients(context, {"topic": ",".join(names), **job})
+    load = steady.start_clients(context, context.loads.steady[workload.client], {"topic": ",".join(names), **job})
     open_idle_connections(context)
     # Before the rounds, whose records fill caches of a fixed size.
     kept.figures[Metric.PARTITION_MEMORY] = (cluster.resident_bytes() - empty_bytes) / 1e3 / (workload.groups * workload.partitions)

@@ -217,6 +217,6 @@ def queue(context: Context) -> None:
     context.result.acknowledged_bytes += int(drained["bytes"])
     context.result.figures |= {
         Metric.QUEUE_CPU: cpu_s / records * 1e6,
-        Metric.QUEUE_RATE: records / drained["seconds"],
+        Metric.RECORD_RATE: records / drained["seconds"],
         Metric.CONSUMER_CPU: drained["cpu_s"] / records * 1e6,
     }

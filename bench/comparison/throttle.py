@@ -1,14 +1,20 @@
 """Limits on the disk I/O of some processes, by a temporary cgroup: blkio of version 1, or io of version 2."""
 
 import os
-from collections.abc import Iterable, Iterator
+import uuid
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from dataclasses import dataclass
+from itertools import product
 from pathlib import Path
 
 from brokers.errors import BenchError
 
 CGROUPS = Path("/sys/fs/cgroup")
+# The names of the limits in version 2, by those of version 1.
+NAMES = {"read_iops": "riops", "write_iops": "wiops", "read_bps": "rbps", "write_bps": "wbps"}
+# The default of a cloud's general-purpose volume. That counts reads and writes together, which a cgroup can't.
+CLOUD_DISK = {"read_iops": 3000, "write_iops": 3000, "read_bps": 125_000_000, "write_bps": 125_000_000}
 
 
 def disk_of(folder: Path) -> str:
@@ -16,7 +22,7 @@ def disk_of(folder: Path) -> str:
     number = folder.stat().st_dev
     device = Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}").resolve()
     if not device.exists():
-        raise BenchError(f"--read-iops needs a --folder on a block device, and {folder} is not on one")
+        raise BenchError(f"a limit on a disk needs a --folder on a block device, and {folder} is not on one")
     return ((device.parent if (device / "partition").exists() else device) / "dev").read_text().strip()
 
 
@@ -47,31 +53,31 @@ class Throttle:
 
 
 @contextmanager
-def limit(pids: Iterable[int], folders: Iterable[Path], keys: tuple[str, str], value: int) -> Iterator[Throttle]:
-    """Limits this process or its children on the disk of each folder, during the block. `keys` name the limit in both versions."""
+def limit(pids: Iterable[int], folders: Iterable[Path], limits: Mapping[str, int]) -> Iterator[Throttle]:
+    """Limits this process or its children on the disk of each folder, during the block."""
     own, is_v1 = own_cgroup()
     # In version 2, only the root can have both processes and children with controllers.
-    cgroup = (own if is_v1 or own == CGROUPS else own.parent) / f"klamm-bench-{os.getpid()}"
-    name, setting = (f"blkio.throttle.{keys[0]}_device", str(value)) if is_v1 else ("io.max", f"{keys[1]}={value}")
+    cgroup = (own if is_v1 or own == CGROUPS else own.parent) / f"klamm-bench-{uuid.uuid4().hex[:8]}"
     with ExitStack() as stack:
         try:
             cgroup.mkdir()
             stack.callback(cgroup.rmdir)
-            for disk in map(disk_of, folders):
+            for disk, (key, value) in product(map(disk_of, folders), limits.items()):
+                name, setting = (f"blkio.throttle.{key}_device", str(value)) if is_v1 else ("io.max", f"{NAMES[key]}={value}")
                 with (cgroup / name).open("r+") as file:
                     file.write(f"{disk} {setting}")
             for pid in pids:
                 move(pid, cgroup)
                 stack.callback(move, pid, own)
         except OSError as error:
-            raise BenchError(f"a limit on a disk needs permission to create a cgroup with {name} in {cgroup.parent}: {error}") from error
+            raise BenchError(f"a limit on a disk needs permission to create a cgroup for I/O in {cgroup.parent}: {error}") from error
         yield Throttle(cgroup, is_v1)
 
 
 def limit_reads(pids: Iterable[int], folder: Path, iops: int | None) -> AbstractContextManager[Throttle | None]:
     """Without `iops` it does nothing."""
-    return nullcontext() if iops is None else limit(pids, [folder], ("read_iops", "riops"), iops)
+    return nullcontext() if iops is None else limit(pids, [folder], {"read_iops": iops})
 
 
 def limit_writes(pids: Iterable[int], folders: Iterable[Path], bytes_per_s: int) -> AbstractContextManager[Throttle]:
-    return limit(pids, folders, ("write_bps", "wbps"), bytes_per_s)
+    return limit(pids, folders, {"write_bps": bytes_per_s})

@@ -104,7 +104,7 @@ class Topic:
 @contextmanager
 def new_topic(cluster: Cluster, loads: Loads, workload: Workload) -> Iterator[Topic]:
     topic = Topic(cluster, loads, workload)
-    config = cluster.subject.topic_config | ({"min.insync.replicas": "2"} if workload.brokers > 1 else {})
+    config = cluster.subject.topic_config | dict(workload.topic) | ({"min.insync.replicas": "2"} if workload.brokers > 1 else {})
     cluster.check()
     loads.admin.call({"operation": "create", **topic.job}, config.items())
     try:
@@ -132,6 +132,8 @@ class Kept:
     figures: dict[Metric, float] = field(default_factory=dict)
     # The partition that the last cold round read.
     partition: int = 0
+    # The highest rate that the last round found.
+    records_per_s: int = 0
 
     def stop_clients(self) -> None:
         self.load = None
@@ -140,6 +142,6 @@ class Kept:
     def release(self) -> None:
         """The next round begins anew. It also finds out if a broker has failed."""
         self.stop_clients()
-        self.topic, self.figures = None, {}
+        self.topic, self.figures, self.records_per_s = None, {}, 0
         with suppress(BenchError, OSError):
             self.stack.close()
