@@ -30,7 +30,7 @@ fn main() -> ExitCode {
         builder.thread_stack_size(DEVELOPMENT_STACK_BYTES);
     }
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let runtime = match builder
+    let runtime = match klamm_env::rest_spare_workers(&mut builder)
         .enable_all()
         .max_blocking_threads(DISK_THREADS_MIN.max(cores * DISK_THREADS_PER_CORE))
         .build()

@@ -77,8 +77,8 @@ impl Host {
             klamm_erase_interval_ms: if seed % 2 == 1 { 2500 } else { 0 },
             // Dozens of crashes can leave more unused bytes than such a small shard has in use. `accidents` keeps the limit.
             klamm_sweep_max_percent: 100,
-            klamm_reorder_after_ms: if seed % 4 >= 2 { 400 } else { 0 },
-            klamm_write_interval_ms: if seed % 3 == 2 { 4 } else { 0 },
+            klamm_reorder_after_ms: Some(if seed % 4 >= 2 { 400 } else { 0 }),
+            klamm_write_interval_ms: (seed % 3 == 2).then_some(4),
             max_incremental_fetch_session_cache_slots: *rng.pick(&[1000, 1000, 1]),
             group_min_session_timeout_ms: 100,
             group_initial_rebalance_delay_ms: *rng.pick(&[0, 0, 100]),

@@ -125,6 +125,10 @@ pub trait File: Send + Sync {
         }
         Ok(read)
     }
+    /// Like [`Self::read_ranges`], for large ranges that are unlikely to be cached or read again. It bypasses the page cache if it can.
+    async fn read_ranges_once(&self, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
+        self.read_ranges(ranges).await
+    }
     /// Asks the kernel to read only the requested bytes through this handle.
     fn disable_read_ahead(&self) {}
     /// Makes everything written before the call durable.

@@ -35,6 +35,7 @@ mod steady_clock;
 mod throttle;
 mod times;
 pub mod watch;
+mod workers;
 
 use std::sync::Arc;
 
@@ -70,6 +71,7 @@ pub use state_memory::{StateKind, StateLease, StateLimit, StateMemory};
 pub use steady_clock::{CLOCK_SKEW_MAX_MS, ClockAgreement, SteadyClock};
 pub use throttle::Throttle;
 pub use times::{Counted, LATENCY_BUCKET_BOUNDS_S, LatencyHistogram};
+pub use workers::rest_spare_workers;
 
 /// The clock, randomness, disk and network that one broker uses. Cheap to clone.
 #[derive(Clone)]

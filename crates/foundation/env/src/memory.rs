@@ -72,8 +72,12 @@ impl MemoryLease {
 
     /// Returns this lease's fair share in bytes: the pool's limit, divided equally among this lease and all others that are not idle.
     pub fn share(&self) -> usize {
-        let holders = self.pool.holders.load(SeqCst) + usize::from(self.bytes < ACTIVE_LEASE_BYTES_MIN);
-        self.pool.limit / holders.max(1)
+        self.pool.limit / self.holders()
+    }
+
+    /// Counts this lease and all others that are not idle.
+    pub fn holders(&self) -> usize {
+        (self.pool.holders.load(SeqCst) + usize::from(self.bytes < ACTIVE_LEASE_BYTES_MIN)).max(1)
     }
 }
 

@@ -310,6 +310,10 @@ impl File for OsFile {
         self.reader.read(&self.file, ranges).await
     }
 
+    async fn read_ranges_once(&self, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
+        self.reader.read_once(&self.file, ranges).await
+    }
+
     fn disable_read_ahead(&self) {
         // This is only a hint.
         let _ = self.platform.disable_read_ahead(&self.file);

@@ -3,6 +3,8 @@
 //! Ranges in the page cache are copied by the calling task (`RWF_NOWAIT`, on Linux): a hand-off to another thread costs more than copying a
 //! small batch. From the first range that would wait for the device, one blocking task reads the rest. Only that task reports errors
 //! and the end of the file, because kernels and file systems disagree on what a failed `RWF_NOWAIT` returns.
+//!
+//! Ranges that are read only once go from the device straight into the buffer (`docs/adr/0032`).
 
 use std::{fs, io, num::NonZero, ops::Range, os::unix::fs::FileExt as _, sync::Arc};
 
@@ -10,6 +12,7 @@ use bytes::Bytes;
 use tokio::sync::Semaphore;
 
 use crate::{
+    BLOCK_BYTES,
     buffer_pool::{Buffer, BufferPool},
     platform::Platform,
 };
@@ -71,18 +74,72 @@ impl RangeReader {
             total += bytes;
         }
         let mut buffer = self.pool.take(total);
-        if !read_cached(self.platform, file, &mut buffer, &mut targets).await {
-            let permit = Arc::clone(&self.cold_reads).acquire_owned().await.map_err(io::Error::other)?;
-            let (platform, file) = (self.platform, Arc::clone(file));
-            let task = tokio::task::spawn_blocking(move || {
-                let _permit = permit;
-                read_cold(platform, &file, &mut buffer, &mut targets).map(|()| (buffer, targets))
-            });
-            (buffer, targets) = task.await.map_err(io::Error::other)??;
+        if read_cached(self.platform, file, &mut buffer, &mut targets).await {
+            return Ok(filled_parts(buffer, &targets));
         }
-        let bytes = Bytes::from_owner(buffer);
-        Ok(targets.iter().map(|target| bytes.slice(target.at..target.at + target.filled)).collect())
+        let (platform, file) = (self.platform, Arc::clone(file));
+        self.run_cold(move || {
+            read_cold(platform, &file, &mut buffer, &mut targets)?;
+            Ok(filled_parts(buffer, &targets))
+        })
+        .await
     }
+
+    /// See [`crate::File::read_ranges_once`].
+    pub(crate) async fn read_once(
+        &self,
+        file: &Arc<fs::File>,
+        ranges: &[Range<u64>],
+    ) -> io::Result<Vec<Bytes>> {
+        let (platform, pool, opened, wanted) =
+            (self.platform, self.pool.clone(), Arc::clone(file), ranges.to_vec());
+        match self.run_cold(move || read_uncached(&platform.reopen_uncached(&opened)?, &pool, &wanted)).await
+        {
+            Ok(read) => Ok(read),
+            // The system may not support such reads. An ordinary read reports any other error, and the end of the file.
+            Err(_) => self.read(file, ranges).await,
+        }
+    }
+
+    /// Runs reads that wait for the device.
+    async fn run_cold(
+        &self,
+        read: impl FnOnce() -> io::Result<Vec<Bytes>> + Send + 'static,
+    ) -> io::Result<Vec<Bytes>> {
+        let permit = Arc::clone(&self.cold_reads).acquire_owned().await.map_err(io::Error::other)?;
+        let task = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            read()
+        });
+        task.await.map_err(io::Error::other)?
+    }
+}
+
+fn filled_parts(buffer: Buffer, targets: &[ReadTarget]) -> Vec<Bytes> {
+    let bytes = Bytes::from_owner(buffer);
+    targets.iter().map(|target| bytes.slice(target.at..target.at + target.filled)).collect()
+}
+
+/// Reads the blocks that contain the ranges into aligned memory, with one call for each range. Fails if a range is incomplete.
+fn read_uncached(file: &fs::File, pool: &BufferPool, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
+    let lead_and_bytes = |range: &Range<u64>| {
+        (range.start as usize % BLOCK_BYTES, range.end.saturating_sub(range.start) as usize)
+    };
+    let padded = |(lead, bytes): (usize, usize)| (lead + bytes).next_multiple_of(BLOCK_BYTES);
+    let mut buffer = pool.take(BLOCK_BYTES + ranges.iter().map(lead_and_bytes).map(padded).sum::<usize>());
+    let memory: &mut [u8] = buffer.as_mut();
+    let mut at = memory.as_ptr().addr().next_multiple_of(BLOCK_BYTES) - memory.as_ptr().addr();
+    let mut targets = Vec::with_capacity(ranges.len());
+    for range in ranges {
+        let (lead, bytes) = lead_and_bytes(range);
+        let blocks = &mut memory[at..at + padded((lead, bytes))];
+        if file.read_at(blocks, range.start - lead as u64)? < lead + bytes {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        targets.push(ReadTarget { position: range.start, at: at + lead, bytes, filled: bytes });
+        at += blocks.len();
+    }
+    Ok(filled_parts(buffer, &targets))
 }
 
 /// Fills targets from the page cache, up to the first miss. Returns whether all are filled.
@@ -167,11 +224,30 @@ mod tests {
                 }
                 let read = reader.read(&file, ranges).await.unwrap();
                 assert_eq!(read.len(), ranges.len());
+                assert!(reader.read_once(&file, ranges).await.unwrap() == read);
                 for (range, bytes) in ranges.iter().zip(read) {
                     let expected = &content[range.start.min(END) as usize..range.end.min(END) as usize];
                     assert!(bytes[..] == *expected, "{range:?}, cold: {is_cold}");
                 }
             }
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn uncached_reads_equal_the_file_at_any_alignment() {
+        let folder = klamm_testing::TempDir::new();
+        let content: Vec<u8> = (0..40_000).map(|at| (at % 251) as u8).collect();
+        fs::write(folder.file("file"), &content).unwrap();
+        let file = fs::File::open(folder.file("file")).unwrap();
+        fs::remove_file(folder.file("file")).unwrap();
+        let file = crate::platform::NATIVE.reopen_uncached(&file).unwrap();
+        let edges = [0, 1, 4095, 4096, 4097, 8192, 36_864, 39_999, 40_000];
+        let ranges: Vec<_> =
+            edges.iter().flat_map(|start| edges.map(|end| *start..end.max(*start))).collect();
+        let read = read_uncached(&file, &BufferPool::default(), &ranges).unwrap();
+        for (range, bytes) in ranges.iter().zip(read) {
+            assert!(bytes[..] == content[range.start as usize..range.end as usize], "{range:?}");
         }
     }
 }

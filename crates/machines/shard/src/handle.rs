@@ -19,6 +19,7 @@ use tokio::sync::{
     oneshot,
 };
 
+use crate::Patience;
 use crate::halt::Halt;
 
 /// The capacity of a shard's request queue.
@@ -82,8 +83,7 @@ pub(crate) struct Request<M: Machine> {
     pub(crate) ack: Ack,
     /// True if the request only ends the linger of the pending batch. See [`Shard::expedite`].
     pub(crate) expedites: bool,
-    /// The interval of the shard's writes that the request tolerates. See [`Shard::submit_revocable`].
-    pub(crate) write_interval: Duration,
+    pub(crate) patience: Patience,
     pub(crate) reply: oneshot::Sender<Vec<M::Reply>>,
 }
 
@@ -99,7 +99,7 @@ impl<M: Machine> Request<M> {
             pinned_bytes: 0,
             ack,
             expedites: false,
-            write_interval: Duration::ZERO,
+            patience: Patience::None,
             reply,
         };
         (request, replies)
@@ -246,19 +246,17 @@ impl<M: Machine> Shard<M> {
 
     /// Like [`Self::submit_shared`], for a caller that may be canceled. If the future is dropped before the commands are decided, they have
     /// no effect, and their memory is freed at once.
-    ///
-    /// If the shard has just written other such commands, these wait up to `write_interval` to share an entry with later ones.
     pub async fn submit_revocable(
         &self,
         commands: Vec<M::Command>,
         ack: Ack,
         pinned_bytes: usize,
-        write_interval: Duration,
+        patience: Patience,
     ) -> Result<Vec<M::Reply>, ShardError> {
         let (request, replies_received) = Request::empty(ack);
         let guard = RevokeOnDrop::<M>(Arc::new(Mutex::new(commands)));
         let revocable = Some(Arc::clone(&guard.0));
-        self.enqueue(Request { revocable, pinned_bytes, write_interval, ..request }).await?;
+        self.enqueue(Request { revocable, pinned_bytes, patience, ..request }).await?;
         replies_received.await.map_err(|_| ShardError::NotServing)
     }
 

@@ -52,6 +52,6 @@ pub use read_replica::ReadReplica;
 pub use recovery::Evidence;
 pub use reordering::Reorderer;
 pub use runtime::ShardConfig;
-pub use scheduler::{RecentWrites, ResponsePacer};
+pub use scheduler::{Patience, RecentWrites, ResponsePacer};
 pub use takeover_permit::TakeoverPermit;
 pub use view::{PositionedRecord, PublishedEntry, ServedBytes, View};

@@ -14,14 +14,16 @@ mod partition;
 mod policy;
 mod read;
 mod retention;
+pub(crate) mod scatter;
 mod state;
+mod tail_size;
 mod view;
 mod waiters;
 
 use std::sync::Arc;
 
 use foldhash::HashMap;
-use klamm_model::{PartitionId, TopicId};
+use klamm_model::{PartitionId, Slot, TopicId};
 use klamm_partition::ProducerCounts;
 use klamm_store::{KeepOf, Segments, Tiering};
 use parking_lot::{Mutex, RwLock};
@@ -50,6 +52,9 @@ pub struct Partitions {
     erasure: Mutex<erasure::ErasureState>,
     /// They include the producers whose first batch is not durable yet.
     producer_counts: Mutex<ProducerCounts>,
+    tail_size: Mutex<tail_size::TailSize>,
+    /// The oldest slot that a fetch has gathered from scattered places of a file, since [`crate::Reorderer`] last asked.
+    scattered_read: Mutex<Option<Slot>>,
 }
 
 impl Partitions {
@@ -57,8 +62,17 @@ impl Partitions {
     /// memory.
     pub fn new(segments: Arc<dyn Segments>, tail_bytes: usize) -> (Arc<Self>, PartitionsView) {
         let (views, segment_metrics, compaction_pass, erasure, producer_counts) = Default::default();
-        let partitions =
-            Arc::new(Self { views, segments, segment_metrics, compaction_pass, erasure, producer_counts });
+        let (tail_size, scattered_read) = Default::default();
+        let partitions = Arc::new(Self {
+            views,
+            segments,
+            segment_metrics,
+            compaction_pass,
+            erasure,
+            producer_counts,
+            tail_size,
+            scattered_read,
+        });
         (Arc::clone(&partitions), PartitionsView::new(partitions, tail_bytes))
     }
 
@@ -77,6 +91,11 @@ impl Partitions {
     pub async fn tier(&self, cluster: [u8; 16], keep: &KeepOf<'_>) -> Result<(), ReadError> {
         let tiering = Tiering { cluster, keep, check: read::is_batch_intact };
         self.segments.tier(tiering).await.map_err(|error| ReadError::Storage(error.to_string()))
+    }
+
+    /// Returns and forgets the oldest slot that a fetch has gathered from scattered places of a file.
+    pub(crate) fn take_scattered_read(&self) -> Option<Slot> {
+        self.scattered_read.lock().take()
     }
 
     /// Returns the size of the segments and of their live data, as of the cleaner's last check.

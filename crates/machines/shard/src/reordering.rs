@@ -1,20 +1,27 @@
 //! Chooses the cold segments of a local shard that are worth sorting by partition, and hands them to the shard's cleaner
-//! (`docs/adr/0071`). Each segment is judged once, oldest first. No state has to survive a restart: a sorted segment has a new id.
+//! (`docs/adr/0071`). Each segment is judged once, oldest first, and again when replays begin.
+//! No state has to survive a restart: a sorted segment has a new id.
 
 mod rules;
 
-use std::{ops::Range, time::Duration};
+use std::time::Duration;
 
 use klamm_model::Slot;
 use klamm_partition::Partitions as Machine;
-use klamm_store::{BatchAt, Extent, Item, KeepOf, Place, SegmentInfo, StorageError};
+use klamm_store::{Extent, Item, KeepOf, SegmentInfo, StorageError};
 use tokio::sync::oneshot;
 
-use self::rules::{ColdHorizon, SCATTERED_RUNS_MIN, SEQUENTIAL_RUN_BYTES, is_scattered};
-use crate::{Partitions, Shard, ShardState, handle::ReorderRequest};
+use self::rules::ColdHorizon;
+use crate::{
+    Partitions, Shard, ShardState,
+    handle::ReorderRequest,
+    partitions::scatter::{SCATTERED_RUNS_MIN, SEQUENTIAL_RUN_BYTES, byte_range, is_scattered},
+};
 
 /// A segment is skipped after this many failures, so that it does not block the later ones.
 const ATTEMPTS_MAX: u32 = 3;
+/// A shard counts as replayed for this long after a fetch has gathered cold batches from scattered places.
+const REPLAYED_FOR: Duration = Duration::from_hours(24);
 
 /// The progress of reordering in one shard.
 #[derive(Debug)]
@@ -24,12 +31,30 @@ pub struct Reorderer {
     /// All segments that start below this slot have been judged.
     next: Slot,
     failures: u32,
+    replayed_until: Duration,
 }
 
 impl Reorderer {
     /// Creates a reorderer for the segments that have existed for `age`, counted from its first step at the earliest.
     pub fn new(age: Duration) -> Self {
-        Self { age, horizon: ColdHorizon::default(), next: Slot(0), failures: 0 }
+        Self {
+            age,
+            horizon: ColdHorizon::default(),
+            next: Slot(0),
+            failures: 0,
+            replayed_until: Duration::ZERO,
+        }
+    }
+
+    /// Returns true if consumers have recently replayed cold partitions of the shard in small reads. `now` is the monotonic time.
+    pub fn is_replayed(&mut self, partitions: &Partitions, now: Duration) -> bool {
+        if partitions.take_scattered_read().is_some_and(|slot| slot < self.horizon.cold_below()) {
+            if now >= self.replayed_until {
+                (self.next, self.failures) = (Slot(0), 0);
+            }
+            self.replayed_until = now + REPLAYED_FOR;
+        }
+        now < self.replayed_until
     }
 
     /// Judges the next cold segment, and waits until it is sorted if that pays. Only records within the limits of `keep` count as a
@@ -99,11 +124,6 @@ fn may_be_scattered(extent: &Extent, segment_bytes: u64) -> bool {
 
 fn total_bytes(extents: &[Extent]) -> u64 {
     extents.iter().map(|extent| extent.bytes).sum()
-}
-
-fn byte_range(batch: &BatchAt) -> Option<Range<u64>> {
-    let Place::Segment { position, .. } = batch.place else { return None };
-    Some(position..position + u64::from(batch.bytes))
 }
 
 /// Has the shard's cleaner sort a segment. Returns false if the request should be repeated.

@@ -401,13 +401,17 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
     }
 
     fn on_requests_received(&mut self, received: &[Request<M>]) {
+        let now = self.now();
         for request in received {
-            self.scheduler.on_request(Arrival {
-                bytes: request.pinned_bytes,
-                write_interval: request.write_interval,
-                expedites: request.expedites,
-                put: self.budget.demand(request),
-            });
+            self.scheduler.on_request(
+                now,
+                Arrival {
+                    bytes: request.pinned_bytes,
+                    patience: request.patience,
+                    expedites: request.expedites,
+                    put: self.budget.demand(request),
+                },
+            );
         }
     }
 

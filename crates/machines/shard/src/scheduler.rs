@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | put budget | the write, until the broker's next bundle | shards share a put (`docs/adr/0073`) |
 //! | linger | the write, like a producer's `linger.ms` | a store that bills each put gets few and large ones |
-//! | write interval | a small write, until the next period | single records share their costs (`docs/adr/0079-write-interval.md`) |
+//! | write interval | a small write, until the next period | independent clients share its costs (`write_interval`) |
 //! | group commit | a small write, until the clients' next requests arrive | they share a sync (`group_commit`) |
 //! | backlog throttle | receiving, while sealing lags | unsealed entries do not fill the memory (`docs/adr/0052`) |
 //!
@@ -18,18 +18,17 @@ mod recent_writes;
 mod response_pacer;
 #[cfg(test)]
 mod tests;
+mod write_interval;
 
 use std::{mem, time::Duration};
 
 use klamm_store::{Admission, Pace};
 
-use self::group_commit::GroupCommit;
-pub use self::{recent_writes::RecentWrites, response_pacer::ResponsePacer};
+use self::{group_commit::GroupCommit, write_interval::WriteInterval};
+pub use self::{recent_writes::RecentWrites, response_pacer::ResponsePacer, write_interval::Patience};
 
 /// The shard stops receiving while this many requests are pending.
 const PENDING_REQUESTS_MAX: usize = 8192;
-/// A batch of this size outweighs the fixed cost of an entry, and does not wait for the write interval.
-const DELAYED_BATCH_BYTES_MAX: usize = 64 << 10;
 /// The rate to which a shard is throttled while it exceeds its share of the memory.
 const THROTTLED_BYTES_PER_MS: u64 = 8 << 10;
 /// The longest delay that earlier bytes can impose on a request.
@@ -40,8 +39,7 @@ const THROTTLE_DELAY_MAX: Duration = Duration::from_secs(1);
 pub(crate) struct Arrival {
     /// The bytes that the request keeps in memory.
     pub(crate) bytes: usize,
-    /// The interval of the shard's writes that the request tolerates.
-    pub(crate) write_interval: Duration,
+    pub(crate) patience: Patience,
     /// True if the batch must not linger once no entry is in flight. See [`crate::Shard::expedite`].
     pub(crate) expedites: bool,
     /// None if the request can't need an entry, or the journal has no gate.
@@ -94,8 +92,6 @@ pub(crate) struct Schedule {
 struct PendingBatch {
     requests: usize,
     bytes: usize,
-    /// The shortest interval that a request allows. Zero if there is no request.
-    write_interval: Duration,
     is_expedited: bool,
     /// None while no request can need an entry.
     put: Option<PutDemand>,
@@ -108,8 +104,7 @@ pub(crate) struct Scheduler {
     batch: PendingBatch,
     /// The time at which the last batch was written.
     last_write: Duration,
-    /// The time at which the last batch with a write interval, that is with produced records, was written.
-    last_interval_write: Option<Duration>,
+    write_interval: WriteInterval,
     /// The only state that the schedulers of a broker share.
     recent_writes: RecentWrites,
     /// None on a shared store, where waiting gains nothing.
@@ -124,7 +119,7 @@ impl Scheduler {
             pace,
             batch: PendingBatch::default(),
             last_write: Duration::ZERO,
-            last_interval_write: None,
+            write_interval: WriteInterval::new(is_store_shared),
             recent_writes,
             group_commit: (!is_store_shared).then(GroupCommit::default),
             charged_backlog: None,
@@ -132,11 +127,9 @@ impl Scheduler {
     }
 
     /// Adds a request to the pending batch.
-    pub(crate) fn on_request(&mut self, arrival: Arrival) {
+    pub(crate) fn on_request(&mut self, now: Duration, arrival: Arrival) {
+        self.write_interval.on_request(now, arrival.patience);
         let batch = &mut self.batch;
-        if batch.requests == 0 || arrival.write_interval < batch.write_interval {
-            batch.write_interval = arrival.write_interval;
-        }
         batch.requests += 1;
         batch.bytes += arrival.bytes;
         batch.is_expedited |= arrival.expedites;
@@ -151,9 +144,7 @@ impl Scheduler {
     pub(crate) fn on_batch_written(&mut self, now: Duration, in_flight: usize) {
         let batch = mem::take(&mut self.batch);
         self.last_write = now;
-        if !batch.write_interval.is_zero() {
-            self.last_interval_write = Some(now);
-        }
+        self.write_interval.on_batch_written(now);
         if !self.pace.interval.is_zero() {
             self.recent_writes.add(batch.bytes, now, self.pace.interval);
         }
@@ -188,7 +179,7 @@ impl Scheduler {
 
         let delay = match admission {
             Admission::Unlimited if !is_stopping => {
-                Some(self.remaining_linger(now, is_idle).max(self.time_until_next_period(now)))
+                Some(self.remaining_linger(now, is_idle).max(self.write_interval.delay(now, bytes)))
             }
             Admission::Unlimited | Admission::Granted => Some(Duration::ZERO),
             Admission::Waiting => None,
@@ -223,20 +214,6 @@ impl Scheduler {
             return Duration::ZERO;
         }
         interval.saturating_sub(now.saturating_sub(self.last_write))
-    }
-
-    /// The write interval: spaces out small entries, so that single records share writes, replication and fetch responses.
-    ///
-    /// Time is divided into periods of the interval, and a shard starts at most one small entry in each. The periods are those of the
-    /// broker's monotonic clock, so its busy shards write together.
-    fn time_until_next_period(&self, now: Duration) -> Duration {
-        let Some(last_write) = self.last_interval_write else { return Duration::ZERO };
-        let interval = self.batch.write_interval;
-        if interval.is_zero() || self.batch.bytes >= DELAYED_BATCH_BYTES_MAX {
-            return Duration::ZERO;
-        }
-        let since_period_start = Duration::from_nanos((last_write.as_nanos() % interval.as_nanos()) as u64);
-        (last_write - since_period_start + interval).saturating_sub(now)
     }
 
     /// The backlog throttle: charges the new excess bytes, and returns how long the shard must wait before it receives more requests.

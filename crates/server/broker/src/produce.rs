@@ -16,6 +16,7 @@ mod internal;
 pub(crate) mod lanes;
 pub(crate) mod loading;
 pub(crate) mod order;
+mod patience;
 pub(crate) mod plan;
 pub(crate) mod producer_ids;
 pub(crate) mod refusal;

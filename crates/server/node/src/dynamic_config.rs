@@ -306,7 +306,7 @@ fn tunables(static_config: &Config, config: &Config, id: BrokerId, overrides: &C
         transaction_timeout_max_ms: config.transaction_max_timeout_ms,
         transactional_id_expiration_ms: config.transactional_id_expiration_ms,
         fetch_bytes_max: config.fetch_max_bytes,
-        write_interval: Duration::from_millis(config.klamm_write_interval_ms),
+        write_interval: config.klamm_write_interval_ms.map(|ms| Duration::from_millis(ms.unsigned_abs())),
         balancing: Policy {
             is_enabled: config.auto_leader_rebalance_enable,
             interval: Duration::from_millis(config.klamm_balance_interval_ms),

@@ -86,6 +86,13 @@ impl MemoryBudget {
             (None, Some(_)) => sixteenths(8),
             (None, None) => usize::MAX,
         };
+        // Without a configured budget, the default for lasting state is half of the machine or container.
+        let is_sized_by_machine =
+            ["klamm.memory.bytes", "klamm.memory.state.bytes"].iter().all(|key| is_default(key, true));
+        let machine_bytes = match config.klamm_memory_state_bytes {
+            Some(_) if is_sized_by_machine => state_bytes.saturating_mul(2),
+            _ => 0,
+        };
         Self {
             total_bytes: total,
             #[cfg(feature = "iceberg")]
@@ -94,6 +101,7 @@ impl MemoryBudget {
             iceberg_peak_bytes: sixteenths(4).max(state_bytes / 2),
             records: RecordsMemory {
                 pool: MemoryPool::new(sixteenths(3)),
+                lag_bytes: sixteenths(3).max(machine_bytes / 8),
                 state: StateMemory::new(state_bytes),
                 merges: Arc::new(Semaphore::new(segments_max)),
                 limits_tails: is_default(

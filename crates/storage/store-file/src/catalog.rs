@@ -30,6 +30,8 @@ pub(crate) struct JournalFile {
     pub(crate) sealed: Option<Trailer>,
     /// The locations of the file's entries that the journal may still need.
     pub(crate) keys: KeyIndex,
+    /// The bytes of batches that were read from the file since the store was opened.
+    pub(crate) bytes_read: u64,
 }
 
 /// All journal files, keyed by their first slots, and all merged segments.
@@ -60,6 +62,14 @@ impl Catalog {
         // The caller may add entries.
         self.indexed_files.insert(first);
         Some(file)
+    }
+
+    /// Counts a read of batches from a journal file. Returns true if readers have not yet taken as many bytes as the file has.
+    pub(crate) fn count_read(&mut self, first: Slot, bytes: u64) -> bool {
+        let Some(file) = self.files.get_mut(&first) else { return false };
+        let is_first_pass = file.bytes_read < file.end;
+        file.bytes_read += bytes;
+        is_first_pass
     }
 
     pub(crate) fn remove(&mut self, first: Slot) -> Option<JournalFile> {
@@ -197,6 +207,7 @@ mod tests {
         let mut catalog = Catalog::default();
         for first in 0..100 {
             let file = JournalFile {
+                bytes_read: 0,
                 slots_end: None,
                 end: 0,
                 handle: None,

@@ -36,7 +36,7 @@ pub(crate) struct CoalescedRead {
     /// The batches, each with the index of its range.
     pub(crate) locations: Vec<(usize, BatchLocation)>,
     /// The total length of the ranges.
-    bytes: u64,
+    pub(crate) bytes: u64,
 }
 
 impl CoalescedRead {

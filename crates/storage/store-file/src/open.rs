@@ -197,7 +197,7 @@ async fn recover_file(
     }
     keys.shrink_to_fit();
     let handle = file.handle.clone();
-    Ok((JournalFile { slots_end, end, handle, sealed: file.trailer.clone(), keys }, scanned))
+    Ok((JournalFile { slots_end, end, handle, sealed: file.trailer.clone(), keys, bytes_read: 0 }, scanned))
 }
 
 async fn remove_temporary_files(disk: &Arc<dyn Disk>, folder: &Path) -> Result<(), OpenError> {

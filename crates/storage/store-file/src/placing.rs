@@ -248,7 +248,14 @@ impl Shared {
             let handle = Some(Arc::clone(&spare.file));
             catalog.insert(
                 at,
-                JournalFile { slots_end: None, end: 0, handle, sealed: None, keys: KeyIndex::default() },
+                JournalFile {
+                    slots_end: None,
+                    end: 0,
+                    handle,
+                    sealed: None,
+                    keys: KeyIndex::default(),
+                    bytes_read: 0,
+                },
             );
         }
         writer.first = at;

@@ -31,6 +31,9 @@ use crate::{
 /// Entries are read in chunks of this size.
 const READ_AHEAD_BYTES: u64 = 1 << 20;
 const CONCURRENT_READS_MAX: usize = 8;
+/// The first pass through a journal file bypasses the page cache if its ranges have this size on average. Smaller ones need the kernel's
+/// read-ahead, and its concurrent reads.
+const UNCACHED_RANGE_BYTES_MIN: u64 = 128 << 10;
 /// The estimated mean size of an index block, which is used to size the cache.
 const INDEX_BLOCK_BYTES_ESTIMATE: u64 = 1 << 10;
 
@@ -273,9 +276,14 @@ impl FileStore {
 
     /// Performs one read call, and returns each batch's bytes with its index in the caller's list.
     async fn read_coalesced(&self, read: CoalescedRead) -> Result<Vec<(usize, Bytes)>, StorageError> {
-        let CoalescedRead { id, file, ranges, locations, .. } = read;
+        let CoalescedRead { id, file, ranges, locations, bytes } = read;
         let handle = self.handle(file).await.map_err(|error| segment_error(id, error))?;
-        let pieces = handle.read_ranges(&ranges).await.map_err(|error| {
+        let is_first_pass = file.is_journal_file() && self.shared.catalog.lock().count_read(id.first, bytes);
+        let pieces = match is_first_pass && bytes >= ranges.len() as u64 * UNCACHED_RANGE_BYTES_MIN {
+            true => handle.read_ranges_once(&ranges).await,
+            false => handle.read_ranges(&ranges).await,
+        };
+        let pieces = pieces.map_err(|error| {
             let (path, from) = (self.shared.file_path(file), ranges[0].start);
             StorageError::no_response(format!("cannot read {} at byte {from}: {error}", path.display()))
         })?;

@@ -16,6 +16,8 @@ pub(crate) trait Platform: Debug + Send + Sync + RefUnwindSafe {
     fn data_end(&self, file: &File) -> io::Result<u64>;
     /// Reads from the page cache without blocking. Returns the number of bytes read, which is 0 after any error.
     fn read_nowait(&self, file: &File, position: u64, into: &mut [u8]) -> usize;
+    /// Opens a file again, for reads of whole, aligned blocks that bypass the page cache.
+    fn reopen_uncached(&self, file: &File) -> io::Result<File>;
     /// Hints that a range will be read soon.
     fn prefetch(&self, file: &File, position: u64, bytes: u64);
     /// Hints that reads through this handle are not sequential.

@@ -7,7 +7,7 @@ use std::{
     io,
     num::NonZeroU64,
     os::{
-        fd::BorrowedFd,
+        fd::{AsRawFd as _, BorrowedFd},
         unix::fs::{FileExt as _, OpenOptionsExt as _},
     },
     path::Path,
@@ -87,6 +87,12 @@ impl Platform for Linux {
     fn read_nowait(&self, file: &File, position: u64, into: &mut [u8]) -> usize {
         rustix::io::preadv2(file, &mut [io::IoSliceMut::new(into)], position, ReadWriteFlags::NOWAIT)
             .unwrap_or(0)
+    }
+
+    /// Goes through `/proc`, because the file may have been renamed or deleted.
+    fn reopen_uncached(&self, file: &File) -> io::Result<File> {
+        let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+        fs::OpenOptions::new().read(true).custom_flags(OFlags::DIRECT.bits().cast_signed()).open(path)
     }
 
     fn prefetch(&self, file: &File, position: u64, bytes: u64) {

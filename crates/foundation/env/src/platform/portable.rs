@@ -60,6 +60,10 @@ impl Platform for Portable {
         0
     }
 
+    fn reopen_uncached(&self, _file: &File) -> io::Result<File> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     fn prefetch(&self, _file: &File, _position: u64, _bytes: u64) {}
 
     fn disable_read_ahead(&self, _file: &File) -> io::Result<()> {

@@ -6,8 +6,9 @@ use futures_util::StreamExt as _;
 use klamm_store::{BatchAt, StorageError, Value};
 
 use super::{
-    fetch_plan::{CandidateBatches, FetchBudget, FetchPlan, PartitionRead, StoreRead},
+    fetch_plan::{CandidateBatches, FetchBudget, FetchPlan, PartitionRead, StoreRead, position_of},
     read::{BatchVerifier, Fetched, ReadError, report_unreadable},
+    scatter::oldest_scattered_file,
 };
 
 /// The maximum number of concurrent store reads of one fetch.
@@ -76,7 +77,17 @@ async fn execute_store_read(store_read: &StoreRead<'_>) -> Result<Vec<Value>, St
     for candidates in &store_read.candidates {
         batches.extend_from_slice(candidates.chosen());
     }
-    store_read.partitions.segments.read(&batches).await
+    let partitions = store_read.partitions;
+    for candidates in &store_read.candidates {
+        partitions.tail_size.lock().on_miss(position_of(&candidates.chosen()[0]).0);
+    }
+    if partitions.segments.is_interleaved()
+        && let Some(slot) = oldest_scattered_file(&batches)
+    {
+        let oldest = &mut *partitions.scattered_read.lock();
+        *oldest = Some(oldest.map_or(slot, |other| other.min(slot)));
+    }
+    partitions.segments.read(&batches).await
 }
 
 /// Separately reads each partition that has neither records nor an error yet, within the remaining budget. Such a read follows a replaced

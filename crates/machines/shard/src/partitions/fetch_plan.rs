@@ -96,12 +96,17 @@ impl CandidateBatches {
         &self.batches[..self.count]
     }
 
-    /// Returns the position of the first batch that is not chosen yet. Positions sort in the order of the store's files.
+    /// Returns the position of the first batch that is not chosen yet.
     fn next_position(&self) -> Option<(Slot, u64)> {
-        self.batches.get(self.count).map(|batch| match batch.place {
-            Place::Segment { id, position } => (id.first, position),
-            Place::Journal { key, at } => (key.slot, u64::from(at)),
-        })
+        self.batches.get(self.count).map(position_of)
+    }
+}
+
+/// Returns a batch's position. Positions sort in the order of the store's files.
+pub(super) fn position_of(batch: &BatchAt) -> (Slot, u64) {
+    match batch.place {
+        Place::Segment { id, position } => (id.first, position),
+        Place::Journal { key, at } => (key.slot, u64::from(at)),
     }
 }
 

@@ -286,12 +286,16 @@ impl SegmentTracker {
         for segment in self.tracked.values().rev().take_while(|segment| segment.slots.end > below) {
             eligible.subtract(segment);
         }
-        let has_garbage = policy::has_too_much_garbage(eligible.mergeable_bytes, eligible.mergeable_needed);
+        let candidates = || {
+            let eligible = self.tracked.iter().take_while(|(_, segment)| segment.slots.end <= below);
+            eligible.map(|(id, segment)| (*id, segment.candidate(*id)))
+        };
+        let expiring = policy::expiring_garbage(candidates().map(|(_, candidate)| candidate));
+        let has_garbage =
+            policy::has_too_much_garbage(eligible.mergeable_bytes - expiring, eligible.mergeable_needed);
         if has_garbage || self.merge_bytes_max.is_some() || self.nothing_to_join != Some((below, file_bytes))
         {
-            let eligible = self.tracked.iter().take_while(|(_, segment)| segment.slots.end <= below);
-            let (ids, candidates): (Vec<_>, Vec<_>) =
-                eligible.map(|(id, segment)| (*id, segment.candidate(*id))).unzip();
+            let (ids, candidates): (Vec<_>, Vec<_>) = candidates().unzip();
             let run = match self.merge_bytes_max {
                 Some(bytes_max) => {
                     policy::choose_run_under_space_pressure(&candidates, file_bytes, bytes_max)

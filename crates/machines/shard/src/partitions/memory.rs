@@ -23,19 +23,45 @@ pub struct RecordsMemory {
     pub state: Arc<StateMemory>,
     /// Limits concurrent merges on remote stores, because each builds its result in memory.
     pub merges: Arc<Semaphore>,
-    /// Whether a tail shrinks to its shard's share.
+    /// The memory that the tails may take in place of the pool's limit, while consumers lag.
+    pub lag_bytes: usize,
+    /// Whether a tail shrinks to its shard's share, and grows for consumers that lag.
     pub limits_tails: bool,
     /// Whether a remote journal is sealed when it reaches half of its shard's share.
     pub limits_segments: bool,
 }
 
 impl RecordsMemory {
-    pub(super) fn tail_bytes_max(&self, lease: &MemoryLease) -> usize {
-        if self.limits_tails { lease.share().max(TAIL_BYTES_MIN) } else { usize::MAX }
+    /// Returns the limit of a tail that usually has `bytes`, and whose consumers need `wanted_bytes`.
+    pub(super) fn tail_bytes_max(&self, lease: &MemoryLease, bytes: usize, wanted_bytes: usize) -> usize {
+        if !self.limits_tails {
+            return bytes;
+        }
+        bytes.min(lease.share().max(TAIL_BYTES_MIN)).max(wanted_bytes.min(self.lag_bytes / lease.holders()))
     }
 
     /// Returns the size limit of one unsealed file. It is half of the share, because the next file fills while one is being sealed.
     pub(super) fn unsealed_bytes_max(&self, lease: &MemoryLease) -> u64 {
         if self.limits_segments { (lease.share() / 2).max(SEGMENT_BYTES_MIN) as u64 } else { u64::MAX }
     }
+}
+
+#[test]
+fn a_tail_grows_for_lagging_consumers_within_its_share_of_their_memory() {
+    const MIB: usize = 1 << 20;
+    let memory = RecordsMemory {
+        pool: MemoryPool::new(100 * MIB),
+        state: StateMemory::new(0),
+        merges: Arc::new(Semaphore::new(1)),
+        lag_bytes: 1000 * MIB,
+        limits_tails: true,
+        limits_segments: true,
+    };
+    let (own, mut other) = (memory.pool.lease(), memory.pool.lease());
+    other.set(MIB);
+    let mib = |memory: &RecordsMemory| {
+        [0, 200, 9000].map(|wanted| memory.tail_bytes_max(&own, 64 * MIB, wanted * MIB) / MIB)
+    };
+    assert_eq!(mib(&memory), [50, 200, 500]);
+    assert_eq!(mib(&RecordsMemory { limits_tails: false, ..memory.clone() }), [64; 3]);
 }

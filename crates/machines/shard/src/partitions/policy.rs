@@ -58,7 +58,7 @@ pub(super) fn choose(segments: &[MergeCandidate], file_bytes: u64) -> Option<Ran
     let mergeable = || segments.iter().filter(|segment| !segment.is_damaged);
     let (bytes, needed) =
         mergeable().fold((0, 0), |(bytes, needed), segment| (bytes + segment.bytes, needed + segment.needed));
-    if has_too_much_garbage(bytes, needed) {
+    if has_too_much_garbage(bytes - expiring_garbage(segments.iter().copied()), needed) {
         index_with_most_garbage(segments).map(|seed| extend_run(segments, seed, file_bytes))
     } else {
         first_run_of_small_segments(segments, file_bytes)
@@ -90,6 +90,15 @@ pub(super) fn choose_run_under_space_pressure(
 /// Returns true if segments of `bytes` in total, of which `needed` are live, should be merged to free space.
 pub(super) fn has_too_much_garbage(bytes: u64, needed: u64) -> bool {
     bytes * 10 > needed * SPACE_AMPLIFICATION_TENTHS_MAX
+}
+
+/// Returns the garbage of the oldest of several segments, unless it was merged. It justifies no merge, because retention usually deletes the
+/// rest of that segment next.
+pub(super) fn expiring_garbage(mut segments: impl Iterator<Item = MergeCandidate>) -> u64 {
+    match (segments.next(), segments.next()) {
+        (Some(oldest), Some(_)) if !oldest.is_merged && !oldest.is_damaged => oldest.garbage(),
+        _ => 0,
+    }
 }
 
 /// Returns true if a segment is small enough to be joined with its neighbors.
@@ -180,6 +189,13 @@ mod tests {
     }
 
     #[test]
+    fn retention_alone_causes_no_merge() {
+        for (count, live) in (1..5).flat_map(|count| [1, 30, 70].map(|live| (count, live))) {
+            check(&[&[(100, live)], &vec![(100, 98); count][..]].concat(), None);
+        }
+    }
+
+    #[test]
     fn space_pressure_lowers_the_threshold_and_limits_the_result() {
         let choose_mib = |segments: &[(u64, u64)], mib_max: u64| {
             let candidate = |(bytes, needed): &(u64, u64)| MergeCandidate {
@@ -202,7 +218,7 @@ mod tests {
 
     #[test]
     fn merges_highest_garbage_ratio_first() {
-        check(&[(100, 70), (100, 90), (100, 40), (100, 80)], Some(2..3));
+        check(&[(100, 90), (100, 70), (100, 35), (100, 80)], Some(2..3));
         check(&[(100, 90), (200, 10), (100, 90)], Some(1..2));
         check(&[(100, 0)], Some(0..1));
     }
@@ -213,9 +229,9 @@ mod tests {
         check(&[(100, 20), (100, 30), (100, 40), (100, 20)], Some(0..3));
         check(&[(100, 40), (100, 20), (100, 30), (100, 50)], Some(0..3));
         // A neighbor without garbage is included if it is no larger than the rest of the run.
-        check(&[(100, 30), (30, 30), (20, 20)], Some(0..3));
-        check(&[(100, 30), (31, 31), (20, 20)], Some(0..1));
-        check(&[(100, 30), (30, 30), (41, 41)], Some(0..2));
+        check(&[(20, 20), (30, 30), (100, 30)], Some(0..3));
+        check(&[(20, 20), (31, 31), (100, 30)], Some(2..3));
+        check(&[(41, 41), (30, 30), (100, 30)], Some(1..3));
     }
 
     #[test]
@@ -288,6 +304,7 @@ mod tests {
                     let Some(run) = choose(&candidates, FILE) else {
                         let (bytes, needed) =
                             candidates.iter().fold((0, 0), |sum, c| (sum.0 + c.bytes, sum.1 + c.needed));
+                        let bytes = bytes - expiring_garbage(candidates.iter().copied());
                         assert!(bytes * 10 <= needed * SPACE_AMPLIFICATION_TENTHS_MAX);
                         break;
                     };

@@ -27,6 +27,9 @@ use super::{
 };
 use crate::{PositionedRecord, PublishedEntry, ServedBytes, View};
 
+/// The estimated memory of a batch in the tail, beside its own bytes.
+const TAIL_BATCH_OVERHEAD_BYTES: usize = 128;
+
 /// The view through which a shard's task updates [`Partitions`].
 pub struct PartitionsView {
     shared: Arc<Partitions>,
@@ -101,14 +104,16 @@ impl PartitionsView {
         self.unsealed.add(1, state.open.len());
         drop(state);
         view.waiters.wake();
-        self.resident_bytes += batch.bytes();
-        self.resident.push_back((view, batch.bytes()));
+        self.resident_bytes += batch.bytes() + TAIL_BATCH_OVERHEAD_BYTES;
+        self.resident.push_back((view, batch.bytes() + TAIL_BATCH_OVERHEAD_BYTES));
     }
 
     /// Evicts the oldest batches from the tail until it is within its budget.
     fn evict(&mut self) {
-        let share = self.memory.as_ref().map_or(usize::MAX, |(memory, lease)| memory.tail_bytes_max(lease));
-        while self.resident_bytes > self.tail_bytes.min(share) {
+        let bytes_max = self.memory.as_ref().map_or(self.tail_bytes, |(memory, lease)| {
+            memory.tail_bytes_max(lease, self.tail_bytes, self.shared.tail_size.lock().wanted_bytes())
+        });
+        while self.resident_bytes > bytes_max {
             let (view, bytes) = self.resident.pop_front().expect("bytes are resident in batches");
             self.resident_bytes -= bytes;
             view.state.lock().tail.pop_front();
@@ -357,6 +362,7 @@ impl View<Machine> for PartitionsView {
     }
 
     fn publish(&mut self, entry: PublishedEntry<'_, PartitionRecord>) {
+        let resident_before = self.resident_bytes;
         for PositionedRecord { record, at, served } in entry.records {
             match record {
                 PartitionRecord::Batch(batch) => {
@@ -398,6 +404,9 @@ impl View<Machine> for PartitionsView {
                 | PartitionRecord::ProducersExpired { .. }
                 | PartitionRecord::Sealed(_) => {}
             }
+        }
+        if let bytes @ 1.. = self.resident_bytes - resident_before {
+            self.shared.tail_size.lock().on_write(entry.key.slot, entry.at.time_ms, bytes as u64);
         }
         self.evict();
     }

@@ -44,11 +44,11 @@ enum Event {
 }
 
 fn request(bytes: usize) -> Event {
-    with_interval(bytes, 0)
+    Received(Arrival { bytes, ..Arrival::default() })
 }
 
 fn with_interval(bytes: usize, interval: u64) -> Event {
-    Received(Arrival { bytes, write_interval: ms(interval), ..Arrival::default() })
+    Received(Arrival { bytes, patience: Patience::Always(ms(interval)), ..Arrival::default() })
 }
 
 fn put(bytes: usize, is_urgent: bool) -> Event {
@@ -66,7 +66,7 @@ fn object() -> Scheduler {
 fn after(mut scheduler: Scheduler, events: &[Event]) -> Scheduler {
     for event in events {
         match *event {
-            Received(arrival) => scheduler.on_request(arrival),
+            Received(arrival) => scheduler.on_request(Duration::ZERO, arrival),
             Written(at) => scheduler.on_batch_written(ms(at), 0),
             Durable { at, took, acknowledged } => scheduler.on_entry_durable(ms(at), ms(took), acknowledged),
         }

@@ -182,7 +182,7 @@ async fn a_request_whose_caller_is_gone_is_not_written() {
             vec![produce(0, batch(value, 0, None))],
             Ack::Durable,
             0,
-            std::time::Duration::ZERO,
+            crate::Patience::None,
         )
     };
     // The first poll queues the request, and the shard's task does not run before the future is dropped.

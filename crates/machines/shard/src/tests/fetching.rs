@@ -31,6 +31,8 @@ const RESPONSE_BYTES: usize = 60 * VALUE_BYTES;
 #[derive(Debug, Default)]
 struct DiskReads {
     calls: usize,
+    /// Those of the calls that bypass the page cache.
+    uncached_calls: usize,
     ranges: usize,
     bytes: usize,
     /// If set, the disk flips a bit wherever it returns this text.
@@ -72,19 +74,11 @@ impl Disk for CountingDisk {
     }
 }
 
-#[async_trait]
-impl File for CountingFile {
-    fn write_at(&self, position: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
-        self.0.write_at(position, slices)
-    }
-    async fn read_at(&self, position: u64, bytes: usize) -> io::Result<Bytes> {
-        self.0.read_at(position, bytes).await
-    }
-    async fn read_ranges(&self, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
-        let mut pieces = self.0.read_ranges(ranges).await?;
+impl CountingFile {
+    fn count(&self, mut pieces: Vec<Bytes>) -> Vec<Bytes> {
         let mut reads = self.1.lock();
         reads.calls += 1;
-        reads.ranges += ranges.len();
+        reads.ranges += pieces.len();
         for piece in &mut pieces {
             reads.bytes += piece.len();
             if let Some(text) = reads.damaged
@@ -95,7 +89,24 @@ impl File for CountingFile {
                 *piece = copy.into();
             }
         }
-        Ok(pieces)
+        pieces
+    }
+}
+
+#[async_trait]
+impl File for CountingFile {
+    fn write_at(&self, position: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
+        self.0.write_at(position, slices)
+    }
+    async fn read_at(&self, position: u64, bytes: usize) -> io::Result<Bytes> {
+        self.0.read_at(position, bytes).await
+    }
+    async fn read_ranges(&self, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
+        self.0.read_ranges(ranges).await.map(|pieces| self.count(pieces))
+    }
+    async fn read_ranges_once(&self, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
+        self.1.lock().uncached_calls += 1;
+        self.0.read_ranges_once(ranges).await.map(|pieces| self.count(pieces))
     }
     async fn sync_data(&self) -> io::Result<()> {
         self.0.sync_data().await
@@ -195,6 +206,18 @@ async fn a_consumer_of_all_partitions_reads_the_file_once_with_one_range_per_fet
     let reads = reads.lock();
     assert_eq!((fetches, reads.calls, reads.ranges), (5, 5, 5));
     assert!(reads.bytes < bytes + bytes / 20, "{reads:?} for {bytes} bytes");
+}
+
+#[tokio::test]
+async fn only_the_first_pass_through_a_file_bypasses_the_page_cache() {
+    let folder = TempDir::new();
+    let (running, reads) = on_disk(&folder, 16 << 20, ROUNDS).await;
+    fetch(&running, &[0], usize::MAX, 4 * VALUE_BYTES).await;
+    assert_eq!(reads.lock().uncached_calls, 0, "small ranges use the cache");
+    for expected in [5, 5] {
+        read_all(&running).await;
+        assert_eq!(reads.lock().uncached_calls, expected);
+    }
 }
 
 #[tokio::test]

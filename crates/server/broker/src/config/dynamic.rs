@@ -35,8 +35,8 @@ pub struct Tunables {
     pub transactional_id_expiration_ms: i64,
     /// The maximum size of a fetch response, in bytes.
     pub fetch_bytes_max: usize,
-    /// The interval at which a busy shard writes small produce requests; zero for no delay.
-    pub write_interval: Duration,
+    /// The interval at which a busy shard writes small produce requests. None adapts it to each client.
+    pub write_interval: Option<Duration>,
     /// The policy for moving shards to balance load. Applies while this broker is the controller.
     pub balancing: Policy,
     /// The policy for keeping an object store's shards on one broker. Applies while this broker is the controller.
@@ -85,7 +85,7 @@ impl Default for Tunables {
             transaction_timeout_max_ms: 900_000,
             transactional_id_expiration_ms: 7 * 86_400_000,
             fetch_bytes_max: 55 << 20,
-            write_interval: Duration::ZERO,
+            write_interval: None,
             balancing: Policy::default(),
             consolidation: ConsolidationPolicy::default(),
             repair_after: None,

@@ -79,8 +79,8 @@ impl Compaction {
     }
 
     /// Also starts the task that sorts scattered segments on local disks by partition, once they have this age. A zero age disables it.
-    pub fn with_reordering_task(mut self, age: Duration) -> Self {
-        if !age.is_zero() {
+    pub fn with_reordering_task(mut self, age: Option<Duration>) -> Self {
+        if age != Some(Duration::ZERO) {
             self.tasks.push(tokio::spawn(reordering::run(Arc::clone(&self.service), age)));
         }
         self

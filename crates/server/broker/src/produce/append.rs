@@ -13,7 +13,7 @@ use klamm_protocol::{
     produce::{PartitionProduceResponse, TopicProduceResponse},
 };
 use klamm_records::BatchHeader;
-use klamm_shard::{Ack, ShardError};
+use klamm_shard::{Ack, Patience, ShardError};
 use tokio::time::{sleep, timeout};
 
 use crate::{
@@ -22,6 +22,7 @@ use crate::{
     produce::{
         failed_batches::{BatchSequence, PREDECESSOR_FAILED_MESSAGE},
         order::EnqueueGuard,
+        patience::span_ms,
         plan::{AppendPlan, ShardBatches},
         refusal::BatchRejection,
         relay::relay,
@@ -42,7 +43,7 @@ struct SubmitOptions {
     pinned_bytes: usize,
     /// How long to wait for the replicas that `min.insync.replicas` requires beyond a majority.
     replication_timeout: Duration,
-    write_interval: Duration,
+    patience: Patience,
 }
 
 /// The outcome of one shard's batches.
@@ -68,6 +69,7 @@ pub(crate) async fn append<'a>(
         incoming.produce_order.first_batches.lock().extend(&first_batches);
     }
     let tracked = if acks == 0 { None } else { track_send_pattern(incoming, &plan) };
+    let patience = patience(incoming, &plan);
     let AppendPlan { shards, relayed, transactional_id, joins_transaction, idempotent, mut responses } = plan;
     let is_held = joins_transaction || tracked.as_ref().is_some_and(|tracked| tracked.holds_client_back);
     let held = is_held.then(|| incoming.service.local_shards.held_clients().hold(&incoming.client.name));
@@ -79,7 +81,7 @@ pub(crate) async fn append<'a>(
         ack: if acks == -1 { Ack::Durable } else { Ack::Written },
         pinned_bytes: incoming.frame.len() / (shards.len() + relayed.len()).max(1),
         replication_timeout: Duration::from_millis(timeout_ms.max(0) as u64),
-        write_interval: incoming.service.configs.tunables().write_interval,
+        patience,
     };
 
     // Queue the batches by polling each submission once. This does not yield.
@@ -127,10 +129,25 @@ pub(crate) async fn append<'a>(
             pace_response(incoming.service, in_flight, stored_at).await;
         }
     }
+    let now = incoming.service.env.clock.monotonic();
+    incoming.produce_order.rhythm.on_response(now);
     if let Some(tracked) = tracked {
-        tracked.on_response(incoming.service.env.clock.monotonic());
+        tracked.on_response(now);
     }
     responses
+}
+
+/// Returns how long the request may wait to share a write. A transaction's commit waits for its batches, so by default they do not wait.
+fn patience(incoming: &Routed<'_, ProduceService>, plan: &AppendPlan<'_>) -> Patience {
+    let headers = || plan.batch_headers().map(|(_, header)| header);
+    match incoming.service.configs.tunables().write_interval {
+        Some(period) => Patience::Always(period),
+        None if headers().any(|header| header.attributes.is_transactional()) => Patience::None,
+        None => {
+            let now = incoming.service.env.clock.monotonic();
+            incoming.produce_order.rhythm.on_request(now, span_ms(headers()), incoming.peer)
+        }
+    }
 }
 
 /// Returns the partitions that get a producer's first batch, and may accept any sequence number from that producer (ADR 0010). If the
@@ -237,7 +254,7 @@ fn submit(batches: ShardBatches, options: SubmitOptions) -> impl Future<Output =
     } = batches;
     async move {
         let replies =
-            shard.submit_revocable(commands, options.ack, options.pinned_bytes, options.write_interval).await;
+            shard.submit_revocable(commands, options.ack, options.pinned_bytes, options.patience).await;
         let is_replicated = match &replication {
             Some(replication) if replicas_required > 0 => {
                 timeout(options.replication_timeout, replication.reach(replicas_required)).await.is_ok()

@@ -12,7 +12,9 @@ use tokio::{
     task::coop::unconstrained,
 };
 
-use super::{failed_batches::FailedBatches, send_pattern::SendPattern, window::ProduceWindow};
+use super::{
+    failed_batches::FailedBatches, patience::SendRhythm, send_pattern::SendPattern, window::ProduceWindow,
+};
 
 /// The state that the Produce requests of a connection share.
 #[derive(Default)]
@@ -25,6 +27,7 @@ pub(crate) struct ProduceOrder {
     /// The partitions with a batch in flight that no later one may pass (`docs/adr/0010`).
     pub(super) first_batches: Mutex<BTreeSet<PartitionId>>,
     pub(super) window: ProduceWindow,
+    pub(super) rhythm: SendRhythm,
     pub(super) produce_pattern: SendPattern,
     pub(crate) commit_pattern: SendPattern,
     /// The routes of the requests in flight, if this broker is their proxy.

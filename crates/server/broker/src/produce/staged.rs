@@ -12,7 +12,7 @@ use klamm_model::{Bug, PartitionId, ShardId, StorageClass, planted};
 use klamm_partition::Command;
 use klamm_peer::Refusal;
 use klamm_protocol::{ErrorCode, Uuid};
-use klamm_shard::{Ack, StorageError};
+use klamm_shard::{Ack, Patience, StorageError};
 use tokio::{task::coop::unconstrained, time::timeout};
 
 use super::{
@@ -161,7 +161,7 @@ impl ProduceService {
                 commands,
                 Ack::Durable,
                 pinned_bytes,
-                Duration::ZERO,
+                Patience::None,
             ));
         }
         // The first poll queues the batches. They have lingered at the proxy, so only a put budget may hold them again.

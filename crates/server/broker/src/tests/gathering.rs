@@ -42,7 +42,7 @@ async fn time_to_produce(request_bytes: usize, pace: Pace, write_interval: Durat
     let clock: Arc<dyn Clock> = Arc::new(PausedClock(Instant::now()));
     let env = Env { clock: Arc::clone(&clock), ..Env::os() };
     let broker = broker(stores.start_in(env).await, Arc::new(NoAclAuthorizer)).await;
-    broker.configs.set_tunables(Tunables { write_interval, ..Tunables::default() });
+    broker.configs.set_tunables(Tunables { write_interval: Some(write_interval), ..Tunables::default() });
     broker.controller.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
     let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
     let mut session = Session::open(broker, Arc::default(), address(9092), address(50_000));

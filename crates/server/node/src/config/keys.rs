@@ -318,8 +318,8 @@ keys! {
     klamm_put_max_dollars: Option<i64>, "klamm.put.max.dollars" = "", Kind::Optional(&Kind::Int { min: 1, max: 1_000_000 });
     /// Bytes a second up to which one broker owns all object shards. Empty: 8MiB at put intervals over 250 ms.
     klamm_consolidate_bytes: Option<i64>, "klamm.consolidate.bytes" = "", Kind::Optional(&Kind::Bytes { min: 0, max: 1 << 40 });
-    /// A shard writes small produce requests at most once in this time, which saves CPU time and syncs; 0: at once.
-    klamm_write_interval_ms: u64, "klamm.write.interval.ms" = "0", Kind::Millis { min: 0, max: 100 };
+    /// A shard writes small requests at most once in this time; 0: at once. Empty: as clients allow, up to 5 ms.
+    klamm_write_interval_ms: Option<i64>, "klamm.write.interval.ms" = "", Kind::Optional(&Kind::Millis { min: 0, max: 100 });
     /// Where other brokers connect, if there are any. Empty: the host of listen, and a free port.
     peer_listen: String, "peer.listen" = "", Kind::Optional(&Kind::Address);
     /// The host advertised to other brokers. Empty: the one advertised to clients.
@@ -401,8 +401,8 @@ keys! {
     klamm_sweep_grace_ms: u64, "klamm.sweep.grace.ms" = "3600000", Kind::Millis { min: 0, max: MILLIS_MAX };
     /// Segments that nothing refers to are not deleted if they exceed this share of their shard.
     klamm_sweep_max_percent: u64, "klamm.sweep.max.percent" = "50", Kind::Int { min: 0, max: 100 };
-    /// The age at which a file of small batches on an unreplicated disk is sorted by partition; 0 for never.
-    klamm_reorder_after_ms: u64, "klamm.reorder.after.ms" = "3600000", Kind::Millis { min: 0, max: MILLIS_MAX };
+    /// The age at which a disk sorts files by partition; 0: never. Empty: 1 hour, where replays are likely.
+    klamm_reorder_after_ms: Option<i64>, "klamm.reorder.after.ms" = "", Kind::Optional(&Kind::Millis { min: 0, max: MILLIS_MAX });
     /// In the storage class tiered, how long records stay on the brokers' disks; -2 for their whole retention.
     log_local_retention_ms: i64, "log.local.retention.ms" = "-2", Kind::Millis { min: -2, max: i64::MAX };
     /// In the storage class tiered, how many bytes of a partition stay on the brokers' disks; -2 for all.
@@ -617,7 +617,7 @@ keys! {
     klamm_scrub_bytes_per_second: u64, "klamm.scrub.bytes.per.second" = "8MiB", Kind::Bytes { min: 1024, max: i64::MAX };
     /// The maximum number of partitions, and of committed offsets and groups, that have series in /metrics.
     klamm_metrics_partitions_max: usize, "klamm.metrics.partitions.max" = "20000", Kind::Int { min: 0, max: INT_MAX };
-    /// Memory for recent records, from which readers are served.
+    /// A shard's memory for recent records, which serves readers. Unless set, it grows for readers that lag.
     klamm_tail_bytes: usize, "klamm.tail.bytes" = "64MiB", Kind::Bytes { min: MIB, max: 1 << 40 };
     /// The size of the read cache for remote stores.
     klamm_cache_bytes: u64, "klamm.cache.bytes" = "128MiB", Kind::Bytes { min: 16 * MIB, max: 1 << 40 };

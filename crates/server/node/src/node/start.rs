@@ -286,7 +286,9 @@ impl Klamm {
         let retention = Retention::start(Arc::clone(&broker.maintenance), interval);
         let compaction = Compaction::start(Arc::clone(&broker.maintenance))
             .with_erasure_task(Duration::from_millis(config.klamm_erase_interval_ms))
-            .with_reordering_task(Duration::from_millis(config.klamm_reorder_after_ms));
+            .with_reordering_task(
+                config.klamm_reorder_after_ms.map(|ms| Duration::from_millis(ms.unsigned_abs())),
+            );
         let interval = Duration::from_millis(config.remote_log_manager_task_interval_ms);
         let is_tiered = stores.plan.classes().contains(&StorageClass::Tiered);
         let tiering = is_tiered.then(|| Tiering::start(Arc::clone(&broker.maintenance), interval));

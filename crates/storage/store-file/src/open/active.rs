@@ -68,7 +68,14 @@ pub(super) async fn create_active_file(
     let handle = Some(Arc::clone(&spare.file));
     catalog.insert(
         first,
-        JournalFile { slots_end: None, end: 0, handle, sealed: None, keys: KeyIndex::default() },
+        JournalFile {
+            slots_end: None,
+            end: 0,
+            handle,
+            sealed: None,
+            keys: KeyIndex::default(),
+            bytes_read: 0,
+        },
     );
     let mut writer = new_writer(first, (spare.file, spare.appender), end, spare.bytes, ahead);
     let rename = Some((spare.path, journal.join(format!("{:020}.log", first.0))));

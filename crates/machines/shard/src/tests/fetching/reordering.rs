@@ -52,6 +52,26 @@ async fn segment_that_expires_soon_is_not_reordered() {
 }
 
 #[tokio::test]
+async fn a_scattered_read_of_cold_data_has_skipped_segments_judged_again() {
+    let folder = TempDir::fast();
+    let (running, _) = on_disk(&folder, FILE_BYTES, ROUNDS).await;
+    assert!(running.shard.checkpoint().await);
+    let (mut reorderer, partitions) = (Reorderer::new(AGE), &*running.partitions);
+    fetch(&running, &[0], usize::MAX, 1 << 20).await;
+    assert!(!reorderer.is_replayed(partitions, Duration::ZERO), "the data is not cold");
+    for now in [Duration::ZERO, AGE] {
+        while reorderer.step(&running.shard, partitions, now, &|_| None).await {}
+    }
+    read_all(&running).await;
+    assert!(!reorderer.is_replayed(partitions, AGE), "a consumer of all partitions reads in order");
+    fetch(&running, &[0], usize::MAX, 1 << 20).await;
+    assert!(reorderer.is_replayed(partitions, AGE));
+    while reorderer.step(&running.shard, partitions, AGE, &|_| Some(UNLIMITED)).await {}
+    assert_eq!(partitions.segment_store().list().await.unwrap()[0].id.generation, 1);
+    assert!(!reorderer.is_replayed(partitions, 26 * AGE));
+}
+
+#[tokio::test]
 async fn large_or_adjacent_batches_are_not_reordered() {
     let folder = TempDir::fast();
     let (running, _) = on_disk(&folder, FILE_BYTES, 0).await;
