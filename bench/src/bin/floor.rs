@@ -164,9 +164,9 @@ fn print_paced(folder: &Path) -> io::Result<()> {
         let mut rounds = (0..3).map(|_| load.run(folder, 1)).collect::<io::Result<Vec<_>>>()?;
         rounds.sort_by(|one, other| one.cores.total_cmp(&other.cores));
         let [low, median, high] = [0, 1, 2].map(|round| 100.0 * rounds[round].cores);
-        let paced::Cost { record_us, records_per_s, .. } = rounds[1];
+        let paced::Cost { request_us, requests_per_s, .. } = rounds[1];
         let share = format!("{median:.1} % of a core ({low:.1} to {high:.1})");
-        println!("{row}: {share}, {record_us:.0} CPU µs/record, {records_per_s:.0} records/s");
+        println!("{row}: {share}, {request_us:.0} CPU µs/request, {requests_per_s:.0} requests/s");
     }
     Ok(())
 }
