@@ -3,9 +3,14 @@
 ARG BINARY
 
 FROM rust:1.100-bookworm AS build
+# The clients that train the optimiser.
+COPY --from=python:3.14-bookworm /usr/local/ /usr/local/
+COPY --from=maven:3.10-eclipse-temurin-25 /opt/java/openjdk /opt/java
+COPY --from=maven:3.10-eclipse-temurin-25 /usr/share/maven /opt/maven
+ENV PATH=/opt/java/bin:/opt/maven/bin:$PATH
 WORKDIR /klamm
 COPY rust-toolchain.toml .
-RUN rustup toolchain install --no-self-update
+RUN ldconfig && rustup toolchain install --no-self-update && rustup component add llvm-tools
 COPY . .
 # Such as --build-arg FEATURES=sql.
 ARG FEATURES=
@@ -16,7 +21,7 @@ ARG TARGETARCH
 RUN --mount=type=cache,id=klamm-registry-${TARGETARCH},target=/usr/local/cargo/registry,sharing=locked \
   --mount=type=cache,id=klamm-target-${TARGETARCH},target=/klamm/target,sharing=locked \
   find crates -type f -exec touch {} + \
-  && cargo build --profile dist --locked -p klamm --features "$FEATURES" && cp target/dist/klamm /usr/local/bin/
+  && binary=$(bench/run pgo --features "$FEATURES") && cp "$binary" /usr/local/bin/
 
 FROM scratch AS prebuilt
 ARG TARGETARCH

@@ -28,6 +28,8 @@ jobs:
         with: { persist-credentials: false }
       - uses: actions/setup-python@v6
         with: { python-version-file: .python-version }
+      - uses: actions/setup-java@v5
+        with: { distribution: temurin, java-version: 25 }
       - run: .ci/prepare
       - run: .ci/release packages
       - uses: actions/upload-artifact@v7

@@ -3,11 +3,13 @@
   bench/run pgo
   bench/run pgo --features sql      further options go to `cargo build`
 
-It builds an instrumented broker, trains it, and builds again. It needs `rustup component add llvm-tools`."""
+It builds an instrumented broker, trains it, and builds again. It needs Linux, Java, Maven, openssl and
+`rustup component add llvm-tools`."""
 
 import argparse
 import json
 import os
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -19,8 +21,9 @@ from brokers.errors import BenchError
 from brokers.processes import PROFILE_VARIABLE, run
 
 MIXED = ["mixed", "--gigabytes=0.2", "--rounds=6"]
-# The mixed load has neither readers nor single records.
-OTHERS = ["compare-brokers", "--rows=small-librdkafka-*,read-16k-x1", "--rounds-max=1", "--seconds=3", "--megabytes=150"]
+# The mixed load has no readers, single records, TLS or compression.
+ROWS = "light-*,small-librdkafka-*,read-16k-*,librdkafka-zstd-x1,java-lz4-x1"
+OTHERS = ["compare-brokers", f"--rows={ROWS}", "--rounds-max=1", "--seconds=3", "--megabytes=150"]
 TRAINING = [[*MIXED, "--brokers=1"], [*MIXED, "--brokers=3"], OTHERS]
 
 
@@ -42,7 +45,8 @@ def train(binary: Path, profdata: Path) -> Path:
             command = [str(tools.ROOT / "bench/run"), *load, "--only=klamm", f"--binary={binary}"]
             if subprocess.call(command, env=environment, stdout=sys.stderr):
                 raise BenchError(f"the training failed in `bench/run {load[0]}` (above)")
-        run([profdata, "merge", "-o", f"{folder}/merged", *Path(folder).glob("*.profraw")])
+        # Without --sparse, the compiler would optimise all functions that did not run for size, such as SQL's kernels.
+        run([profdata, "merge", "--sparse", "-o", f"{folder}/merged", *Path(folder).glob("*.profraw")])
         merged = Path(folder, "merged").read_bytes()
     profile = tools.TARGET / f"pgo/{sha256(merged).hexdigest()[:16]}.profdata"
     profile.write_bytes(merged)
@@ -59,6 +63,8 @@ def main() -> int:
         profdata = Path(run(["rustc", "--print=sysroot"]), "lib/rustlib", host, "bin/llvm-profdata")
         if not profdata.exists():
             raise BenchError("llvm-profdata is missing; run `rustup component add llvm-tools`")
+        if missing := [program for program in ("javac", "mvn", "openssl") if not shutil.which(program)]:
+            raise BenchError(f"the training needs {' and '.join(missing)} on the PATH")
         profile = train(build(f"-Cprofile-generate={tools.TARGET / 'pgo/unused'}", host, options), profdata)
         print(build(f"-Cprofile-use={profile}", host, options))
     except (BenchError, OSError) as error:

@@ -27,7 +27,7 @@ def test_each_build_caches_downloads_and_compiled_dependencies_separately():
             assert "prebuilt" not in needed
             last = dict(needed["build"].instructions)
             caches = dict(re.findall(r"--mount=type=cache,id=(\S+),target=(\S+),sharing=locked", last["RUN"]))
-            assert "cargo build" in last["RUN"]
+            assert re.search("cargo build|bench/run pgo", last["RUN"])
             assert set(caches.values()) == {"/usr/local/cargo/registry", f"{last['WORKDIR']}/target"}
             ids += caches
     assert len(set(ids)) == len(ids)

@@ -24,12 +24,24 @@ def test_builds_the_dist_profile_with_sql_on_request(tmp_path):
     real = f'exec "{shutil.which("cargo")}" "$@"'
     script(tmp_path / "bin/cargo", f'[ "$1" = build ] || {real}\ncd "{tmp_path}"; echo "$@" > arguments; cat messages')
 
-    printed = call(BUILD, "tar", "--sql", "deb", "--out=out", cwd=tmp_path, PATH=f"{tmp_path}/bin:{os.environ['PATH']}")
+    printed = call(BUILD, "tar", "--sql", "deb", "--no-training", "--out=out", cwd=tmp_path, PATH=f"{tmp_path}/bin:{os.environ['PATH']}")
 
     assert {"--profile=dist", "--locked", "--package=klamm", "--features=sql"} <= set((tmp_path / "arguments").read_text().split())
     tarball, deb = (tmp_path / line for line in printed.splitlines())
     assert call("dpkg-deb", "--field", deb, "Version") == "7.8.9+sql\n"
     assert "\ndatafusion " in call("tar", "-xOf", tarball, "--wildcards", "*/THIRD-PARTY-NOTICES")
+
+
+def test_builds_an_instrumented_binary_first_by_default(tmp_path):
+    script(tmp_path / "bin/cargo", f'echo "$@" > "{tmp_path}/arguments"; exit 1')
+    script(tmp_path / "bin/rustc", f'[ "$1" = --print=sysroot ] && echo "{tmp_path}" || echo host')
+    for program in ("lib/rustlib/host/bin/llvm-profdata", "bin/javac", "bin/mvn"):
+        script(tmp_path / program, "")
+
+    done = attempt(BUILD, "--sql", "--out=out", cwd=tmp_path, PATH=f"{tmp_path}/bin:{os.environ['PATH']}")
+
+    assert done.returncode == 1 and list(tmp_path.glob("out/*")) == []
+    assert all(word in (tmp_path / "arguments").read_text() for word in ("--profile=dist", "-Cprofile-generate", "--features=sql"))
 
 
 def test_one_binary_gives_the_same_packages(small_packages, tmp_path):
