@@ -20,7 +20,7 @@ ARG TARGETARCH
 # The caches keep the compiled dependencies. Cargo compares file times, so without touch it would reuse the code of a newer checkout.
 RUN --mount=type=cache,id=klamm-registry-${TARGETARCH},target=/usr/local/cargo/registry,sharing=locked \
   --mount=type=cache,id=klamm-target-${TARGETARCH},target=/klamm/target,sharing=locked \
-  find crates -type f -exec touch {} + \
+  export KLAMM_CACHE=/klamm/target/clients && find crates -type f -exec touch {} + \
   && binary=$(bench/run pgo --features "$FEATURES") && cp "$binary" /usr/local/bin/
 
 FROM scratch AS prebuilt

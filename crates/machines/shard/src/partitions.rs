@@ -93,6 +93,14 @@ impl Partitions {
         self.segments.tier(tiering).await.map_err(|error| ReadError::Storage(error.to_string()))
     }
 
+    /// Has the `shard` of these partitions shrink a tail that grew for lagging consumers, if it is no longer written.
+    pub fn shrink_idle_tail(&self, shard: &crate::Shard<klamm_partition::Partitions>, steady_ms: i64) {
+        if self.tail_size.lock().expire(steady_ms) {
+            // The empty request wakes the shard.
+            shard.expedite();
+        }
+    }
+
     /// Returns and forgets the oldest slot that a fetch has gathered from scattered places of a file.
     pub(crate) fn take_scattered_read(&self) -> Option<Slot> {
         self.scattered_read.lock().take()

@@ -402,12 +402,14 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
 
     fn on_requests_received(&mut self, received: &[Request<M>]) {
         let now = self.now();
+        let finds_unanswered = self.in_flight.iter().any(|entry| !entry.waiting.is_empty());
         for request in received {
             self.scheduler.on_request(
                 now,
                 Arrival {
                     bytes: request.pinned_bytes,
                     patience: request.patience,
+                    finds_unanswered,
                     expedites: request.expedites,
                     put: self.budget.demand(request),
                 },

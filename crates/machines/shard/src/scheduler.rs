@@ -40,6 +40,8 @@ pub(crate) struct Arrival {
     /// The bytes that the request keeps in memory.
     pub(crate) bytes: usize,
     pub(crate) patience: Patience,
+    /// True if a request in an entry in flight still waits for its reply.
+    pub(crate) finds_unanswered: bool,
     /// True if the batch must not linger once no entry is in flight. See [`crate::Shard::expedite`].
     pub(crate) expedites: bool,
     /// None if the request can't need an entry, or the journal has no gate.
@@ -128,7 +130,7 @@ impl Scheduler {
 
     /// Adds a request to the pending batch.
     pub(crate) fn on_request(&mut self, now: Duration, arrival: Arrival) {
-        self.write_interval.on_request(now, arrival.patience);
+        self.write_interval.on_request(now, arrival.patience, arrival.finds_unanswered);
         let batch = &mut self.batch;
         batch.requests += 1;
         batch.bytes += arrival.bytes;

@@ -32,8 +32,12 @@ impl HostMetrics for StorageMetrics {
 
     fn memory(&self) -> Vec<(&'static str, u64, u64)> {
         let (budget, (cached, capacity)) = (&self.stores.memory, self.stores.cache.bytes_and_capacity());
-        let pools = [("records", &budget.records.pool), ("replica_entries", &budget.replica_entries)];
-        let pools = pools.into_iter().map(|(name, pool)| (name, pool.used() as u64, pool.limit() as u64));
+        let (records, entries) = (&budget.records, &budget.replica_entries);
+        let pools = [
+            ("records", records.pool.used(), records.lag_bytes),
+            ("replica_entries", entries.used(), entries.limit()),
+        ];
+        let pools = pools.into_iter().map(|(name, used, limit)| (name, used as u64, limit as u64));
         pools.chain([("cache", cached, capacity)]).collect()
     }
 

@@ -10,6 +10,8 @@ const WINDOW: Duration = Duration::from_millis(100);
 const UTILIZATION_MAX: f64 = 0.7;
 /// With fewer wake-ups in a window, watching the load would cost more than resting saves.
 const WAKE_UPS_MIN: u32 = 50;
+/// The same while workers rest, when an equal load causes far fewer.
+const RESTING_WAKE_UPS_MIN: u32 = 12;
 /// With more work for each wake-up, its cost does not matter.
 const WORK_PER_WAKE_UP_MAX: Duration = Duration::from_micros(400);
 
@@ -112,7 +114,10 @@ impl Demand {
         if length < WINDOW {
             return false;
         }
-        let is_frequent = f64::from(wake_ups) >= f64::from(WAKE_UPS_MIN) * length.div_duration_f64(WINDOW);
+        // The workers that have just resumed caused wake-ups too.
+        let wake_ups_min =
+            if self.resting > 0 { RESTING_WAKE_UPS_MIN } else { WAKE_UPS_MIN + self.workers as u32 };
+        let is_frequent = f64::from(wake_ups) >= f64::from(wake_ups_min) * length.div_duration_f64(WINDOW);
         self.wanted = match is_frequent && busy <= WORK_PER_WAKE_UP_MAX * wake_ups {
             true => ((busy.div_duration_f64(length) / UTILIZATION_MAX) as usize + 1).min(self.workers),
             false => self.workers,
@@ -179,6 +184,13 @@ mod tests {
         assert_eq!(awake(4, 200, 120), 4);
         assert_eq!(awake(1, 10_000, 100), 8, "wake-ups are rare");
         assert_eq!(awake(1, 1900, 600), 8, "the work outweighs its wake-up");
+    }
+
+    #[test]
+    fn workers_go_on_resting_at_a_rate_that_would_not_start_it() {
+        let mut workers = Workers::parked();
+        workers.load(1, 500, 100);
+        assert_eq!([4000, 20_000].map(|period_us| workers.load(1, period_us, 100)), [1, 8]);
     }
 
     #[test]

@@ -23,7 +23,7 @@ pub struct RecordsMemory {
     pub state: Arc<StateMemory>,
     /// Limits concurrent merges on remote stores, because each builds its result in memory.
     pub merges: Arc<Semaphore>,
-    /// The memory that the tails may take in place of the pool's limit, while consumers lag.
+    /// The memory that the tails may take while consumers lag; at least the pool's limit.
     pub lag_bytes: usize,
     /// Whether a tail shrinks to its shard's share, and grows for consumers that lag.
     pub limits_tails: bool,
@@ -37,7 +37,12 @@ impl RecordsMemory {
         if !self.limits_tails {
             return bytes;
         }
-        bytes.min(lease.share().max(TAIL_BYTES_MIN)).max(wanted_bytes.min(self.lag_bytes / lease.holders()))
+        bytes.min(lease.share().max(TAIL_BYTES_MIN)).max(wanted_bytes.min(self.lag_share(lease)))
+    }
+
+    /// Returns the size to which one tail may grow for consumers that lag.
+    pub(super) fn lag_share(&self, lease: &MemoryLease) -> usize {
+        self.lag_bytes / lease.holders()
     }
 
     /// Returns the size limit of one unsealed file. It is half of the share, because the next file fills while one is being sealed.

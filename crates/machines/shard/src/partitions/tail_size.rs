@@ -48,18 +48,27 @@ impl TailSize {
         }
     }
 
-    /// Records an entry with this many `bytes` of batches. Its time is the wall clock's, and may go back.
-    pub(super) fn on_write(&mut self, slot: Slot, time_ms: i64, bytes: u64) {
+    /// Gives up the wanted size if the shard is no longer written. Returns true if there was one.
+    pub(super) fn expire(&mut self, time_ms: i64) -> bool {
+        time_ms.abs_diff(self.written_at_ms) >= LAG_MS_MAX.unsigned_abs()
+            && std::mem::take(&mut self.wanted) > 0
+    }
+
+    /// Records an entry with this many `bytes` of batches. Its time is the wall clock's, and may go back. A consumer that is more than
+    /// `bytes_max` behind gains nothing from the tail.
+    pub(super) fn on_write(&mut self, slot: Slot, time_ms: i64, bytes: u64, bytes_max: u64) {
+        self.expire(time_ms);
         let has_passed = |since_ms: i64, ms: i64| time_ms.abs_diff(since_ms) >= ms.unsigned_abs();
         let missed = std::mem::take(&mut self.missed);
         if !has_passed(self.written_at_ms, WRITE_GAP_MS_MAX) && missed + missed / 2 > self.wanted {
             (self.wanted, self.wanted_at_ms) = (missed + missed / 2, time_ms);
-        } else if has_passed(self.written_at_ms, LAG_MS_MAX) {
-            self.wanted = 0;
         } else if has_passed(self.wanted_at_ms, SHRINK_INTERVAL_MS) {
             (self.wanted, self.wanted_at_ms) = (self.wanted - self.wanted / 8, time_ms);
         }
-        let is_outdated = |sample: &mut Sample| has_passed(sample.time_ms, LAG_MS_MAX);
+        let written = self.written;
+        let is_outdated = |sample: &mut Sample| {
+            has_passed(sample.time_ms, LAG_MS_MAX) || written - sample.written_before > bytes_max
+        };
         while self.samples.pop_front_if(is_outdated).is_some() {}
         if self.samples.len() as i64 > LAG_MS_MAX / SAMPLE_INTERVAL_MS {
             self.samples.pop_front();
@@ -76,6 +85,7 @@ mod tests {
     use super::*;
 
     const ENTRY_BYTES: u64 = 1000;
+    const BYTES_MAX: u64 = 3000 * ENTRY_BYTES;
 
     /// A shard that writes an entry each 10 ms, and whose tail has 10 entries unless more are wanted.
     #[derive(Default)]
@@ -90,7 +100,7 @@ mod tests {
         fn run(&mut self, seconds: u64, lag: u64) -> u64 {
             let mut misses = 0;
             for _ in 0..seconds * 100 {
-                self.size.on_write(Slot(self.end), self.end as i64 * 10, ENTRY_BYTES);
+                self.size.on_write(Slot(self.end), self.end as i64 * 10, ENTRY_BYTES, BYTES_MAX);
                 self.end += 1;
                 self.resident = (self.resident + 1).min(10.max(self.size.wanted / ENTRY_BYTES));
                 if lag > self.resident && lag <= self.end {
@@ -114,12 +124,21 @@ mod tests {
     }
 
     #[test]
+    fn the_size_expires_a_minute_after_the_last_write() {
+        let mut shard = Shard::default();
+        shard.run(20, 500);
+        assert_eq!([70_000, 80_000, 90_000].map(|time_ms| shard.size.expire(time_ms)), [false, true, false]);
+        assert_eq!(shard.size.wanted_bytes(), 0);
+    }
+
+    #[test]
     fn old_data_and_a_finished_backlog_do_not_count() {
         let mut shard = Shard::default();
         shard.run(200, 7000);
+        shard.run(100, 4000);
         assert_eq!(shard.resident, 10);
         shard.size.on_miss(Slot(shard.end - 500));
-        shard.size.on_write(Slot(shard.end), shard.end as i64 * 10 + 2000, ENTRY_BYTES);
+        shard.size.on_write(Slot(shard.end), shard.end as i64 * 10 + 2000, ENTRY_BYTES, BYTES_MAX);
         assert_eq!(shard.size.wanted_bytes(), 0);
     }
 
@@ -127,7 +146,12 @@ mod tests {
     fn a_clock_that_jumps_leaves_the_samples_bounded() {
         let mut size = TailSize::default();
         for slot in 0..5000 {
-            size.on_write(Slot(slot), [0, 500, i64::MAX, i64::MIN][(slot % 2 + slot / 4000 * 2) as usize], 1);
+            size.on_write(
+                Slot(slot),
+                [0, 500, i64::MAX, i64::MIN][(slot % 2 + slot / 4000 * 2) as usize],
+                1,
+                BYTES_MAX,
+            );
             assert!(size.samples.len() <= 601);
         }
     }

@@ -406,7 +406,13 @@ impl View<Machine> for PartitionsView {
             }
         }
         if let bytes @ 1.. = self.resident_bytes - resident_before {
-            self.shared.tail_size.lock().on_write(entry.key.slot, entry.at.time_ms, bytes as u64);
+            let bytes_max = self.memory.as_ref().map_or(0, |(memory, lease)| memory.lag_share(lease));
+            self.shared.tail_size.lock().on_write(
+                entry.key.slot,
+                entry.at.time_ms,
+                bytes as u64,
+                bytes_max as u64,
+            );
         }
         self.evict();
     }

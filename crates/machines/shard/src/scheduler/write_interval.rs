@@ -10,6 +10,8 @@ use std::{net::SocketAddr, time::Duration};
 const DELAYED_BATCH_BYTES_MAX: usize = 64 << 10;
 /// The rate of requests is measured over this time.
 const WINDOW: Duration = Duration::from_millis(100);
+/// No request waits for this long after waiting has halved their rate. Their clients then depend on the responses after all.
+const BACKOFF: Duration = Duration::from_secs(5);
 /// For a client that sends each record at once.
 const PROMPT: Sharing = Sharing { period: Duration::from_millis(1), turns_min: 200 };
 /// For a client that lingers, and so has itself traded latency for larger writes.
@@ -49,10 +51,20 @@ pub(super) struct WriteInterval {
     /// The time at which the last batch with a period was written.
     last_write: Option<Duration>,
     last_sender: Option<SocketAddr>,
-    window_start: Duration,
-    /// The requests that followed one of another sender, in the current window and in the one before. A lone client has none.
+    window: Window,
+    last_window: Window,
+    backoff_end: Duration,
+}
+
+/// The requests of independent clients in one [`WINDOW`].
+#[derive(Debug, Default, Clone, Copy)]
+struct Window {
+    start: Duration,
+    /// The requests that followed one of another sender.
     turns: u32,
-    last_turns: u32,
+    /// Whether such a request came before the earlier ones had their replies. A lone client that waits has none, even with many connections.
+    has_overlap: bool,
+    is_shared: bool,
 }
 
 impl WriteInterval {
@@ -60,18 +72,23 @@ impl WriteInterval {
         Self { is_store_shared, ..Self::default() }
     }
 
-    pub(super) fn on_request(&mut self, now: Duration, patience: Patience) {
+    /// `has_unanswered` is true if a request in an entry in flight waits for its reply.
+    pub(super) fn on_request(&mut self, now: Duration, patience: Patience, has_unanswered: bool) {
         let period = match patience {
             Patience::None => Duration::ZERO,
             Patience::Always(period) => period,
             Patience::Independent { sender, lingers } => {
-                self.count_turn(now, sender);
+                self.count_turn(now, sender, has_unanswered || self.period.is_some());
                 let Sharing { period, turns_min } = match (lingers, self.is_store_shared) {
                     (false, _) => PROMPT,
                     (true, false) => LINGERING,
                     (true, true) => LINGERING_REMOTE,
                 };
-                if self.last_turns >= turns_min { period } else { Duration::ZERO }
+                let is_shared = self.last_window.turns >= turns_min
+                    && self.last_window.has_overlap
+                    && now >= self.backoff_end;
+                self.window.is_shared |= is_shared;
+                if is_shared { period } else { Duration::ZERO }
             }
         };
         self.period = Some(self.period.map_or(period, |shortest| shortest.min(period)));
@@ -93,13 +110,19 @@ impl WriteInterval {
         (last_write - since_period_start + period).saturating_sub(now)
     }
 
-    fn count_turn(&mut self, now: Duration, sender: SocketAddr) {
-        let length = now.saturating_sub(self.window_start);
+    fn count_turn(&mut self, now: Duration, sender: SocketAddr, overlaps: bool) {
+        let length = now.saturating_sub(self.window.start);
         if length >= WINDOW {
-            self.last_turns = if length < 2 * WINDOW { self.turns } else { 0 };
-            (self.window_start, self.turns) = (now, 0);
+            let ended = std::mem::replace(&mut self.window, Window { start: now, ..Window::default() });
+            if ended.is_shared && !self.last_window.is_shared && 2 * ended.turns < self.last_window.turns {
+                self.backoff_end = now + BACKOFF;
+            }
+            self.last_window = if length < 2 * WINDOW { ended } else { Window::default() };
         }
-        self.turns += u32::from(self.last_sender.replace(sender) != Some(sender));
+        if self.last_sender.replace(sender) != Some(sender) {
+            self.window.turns += 1;
+            self.window.has_overlap |= overlaps;
+        }
     }
 }
 
@@ -116,7 +139,7 @@ mod tests {
             let now = Duration::from_micros(us);
             if us % gap_us == 0 {
                 let sender = SocketAddr::from(([127, 0, 0, 1], (us / gap_us % clients) as u16));
-                interval.on_request(now, Patience::Independent { sender, lingers });
+                interval.on_request(now, Patience::Independent { sender, lingers }, true);
                 oldest.get_or_insert(now);
             }
             if let Some(since) = oldest.take_if(|_| interval.delay(now, 100).is_zero()) {
@@ -143,6 +166,40 @@ mod tests {
             for is_store_shared in [false, true] {
                 assert_eq!(run(clients, requests_per_s, lingers, is_store_shared), (requests_per_s, 0));
             }
+        }
+    }
+
+    /// Returns the requests of 20 s from `threads` that wait for each reply, and use 32 connections in turn. A write takes 200 µs.
+    fn run_pool(threads: u64, patience: impl Fn(SocketAddr) -> Patience) -> u64 {
+        let (mut interval, mut now, mut requests) = (WriteInterval::new(false), Duration::ZERO, 0);
+        while now < Duration::from_secs(20) {
+            for _ in 0..threads {
+                interval.on_request(
+                    now,
+                    patience(SocketAddr::from(([127, 0, 0, 1], (requests % 32) as u16))),
+                    false,
+                );
+                requests += 1;
+            }
+            now += interval.delay(now, 100);
+            interval.on_batch_written(now);
+            now += Duration::from_micros(200);
+        }
+        requests
+    }
+
+    #[test]
+    fn a_pool_of_connections_does_not_hide_clients_that_wait() {
+        for lingers in [false, true] {
+            let rates = |threads| {
+                (
+                    run_pool(threads, |sender| Patience::Independent { sender, lingers }),
+                    run_pool(threads, |_| Patience::None),
+                )
+            };
+            let ((alone, undelayed), (together, all_undelayed)) = (rates(1), rates(3));
+            assert_eq!(alone, undelayed);
+            assert!(together * 100 > all_undelayed * 95, "{together} of {all_undelayed}");
         }
     }
 }

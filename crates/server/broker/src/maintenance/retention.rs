@@ -30,6 +30,9 @@ impl Retention {
                 let step = remaining.min(FULL_DISK_RETENTION_INTERVAL);
                 tokio::time::sleep(step).await;
                 remaining -= step;
+                for shard in service.local_shards.shards().values() {
+                    shard.view.shrink_idle_tail(&shard.shard, service.env.clock.steady_ms());
+                }
                 if remaining.is_zero()
                     || service.local_shards.shards().values().any(|shard| shard.view.is_disk_full())
                 {
