@@ -147,6 +147,8 @@ fn a_broker_with_one_directory_gets_a_second() {
 fn a_broker_stops_when_a_directory_without_replicas_fails() {
     let work_dir = WorkDir::new();
     let (disks, mut brokers) = filled(&work_dir);
+    // The broker may stop before the records are written.
+    brokers[0].run("klamm topic alter numbers -c min.insync.replicas=2");
     drop(brokers.remove(0));
     let broker = launch(&disks, 1, &["more", "added"]).ready();
     fs::rename(work_dir.path("added-1"), work_dir.path("away")).unwrap();
