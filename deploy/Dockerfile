@@ -7,7 +7,6 @@ FROM rust:1.100-bookworm AS build
 COPY --from=python:3.14-bookworm /usr/local/ /usr/local/
 COPY --from=maven:3.10-eclipse-temurin-25 /opt/java/openjdk /opt/java
 COPY --from=maven:3.10-eclipse-temurin-25 /usr/share/maven /opt/maven
-ENV PATH=/opt/java/bin:/opt/maven/bin:$PATH
 WORKDIR /klamm
 COPY rust-toolchain.toml .
 RUN ldconfig && rustup toolchain install --no-self-update && rustup component add llvm-tools
@@ -20,7 +19,8 @@ ARG TARGETARCH
 # The caches keep the compiled dependencies. Cargo compares file times, so without touch it would reuse the code of a newer checkout.
 RUN --mount=type=cache,id=klamm-registry-${TARGETARCH},target=/usr/local/cargo/registry,sharing=locked \
   --mount=type=cache,id=klamm-target-${TARGETARCH},target=/klamm/target,sharing=locked \
-  export KLAMM_CACHE=/klamm/target/clients && find crates -type f -exec touch {} + \
+  export PATH="/opt/java/bin:/opt/maven/bin:$(printenv PATH)" KLAMM_CACHE=/klamm/target/clients \
+  && find crates -type f -exec touch {} + \
   && binary=$(bench/run pgo --features "$FEATURES") && cp "$binary" /usr/local/bin/
 
 FROM scratch AS prebuilt
