@@ -28,6 +28,9 @@ fn responses_match_the_openapi_document() {
         "authorization=acls",
         "-c",
         "super.users=User:ANONYMOUS",
+        // Generated topics with thousands of partitions would make each later request take seconds.
+        "-c",
+        "klamm.memory.state.bytes=1MiB",
     ];
     let broker = Server::start(&settings);
     let made = run_klamm(&["topic", "create", "orders", "-b", broker.addr()], &[]);
