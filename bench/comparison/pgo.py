@@ -53,20 +53,25 @@ def train(binary: Path, profdata: Path) -> Path:
     return profile
 
 
+def optimised_binary(options: list[str]) -> Path:
+    """`options` go to `cargo build`."""
+    if "RUSTFLAGS" in os.environ or "CARGO_ENCODED_RUSTFLAGS" in os.environ:
+        raise BenchError("RUSTFLAGS would replace the flags of this build; unset it")
+    os.chdir(tools.ROOT)  # the clone chooses the toolchain
+    host = run(["rustc", "--print=host-tuple"])
+    profdata = Path(run(["rustc", "--print=sysroot"]), "lib/rustlib", host, "bin/llvm-profdata")
+    if not profdata.exists():
+        raise BenchError("llvm-profdata is missing; run `rustup component add llvm-tools`")
+    if missing := [program for program in ("javac", "mvn", "openssl") if not shutil.which(program)]:
+        raise BenchError(f"the training needs {' and '.join(missing)} on the PATH")
+    profile = train(build(f"-Cprofile-generate={tools.TARGET / 'pgo/unused'}", host, options), profdata)
+    return build(f"-Cprofile-use={profile}", host, options)
+
+
 def main() -> int:
     _, options = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter).parse_known_args()
     try:
-        if "RUSTFLAGS" in os.environ or "CARGO_ENCODED_RUSTFLAGS" in os.environ:
-            raise BenchError("RUSTFLAGS would replace the flags of this build; unset it")
-        os.chdir(tools.ROOT)  # the clone chooses the toolchain
-        host = run(["rustc", "--print=host-tuple"])
-        profdata = Path(run(["rustc", "--print=sysroot"]), "lib/rustlib", host, "bin/llvm-profdata")
-        if not profdata.exists():
-            raise BenchError("llvm-profdata is missing; run `rustup component add llvm-tools`")
-        if missing := [program for program in ("javac", "mvn", "openssl") if not shutil.which(program)]:
-            raise BenchError(f"the training needs {' and '.join(missing)} on the PATH")
-        profile = train(build(f"-Cprofile-generate={tools.TARGET / 'pgo/unused'}", host, options), profdata)
-        print(build(f"-Cprofile-use={profile}", host, options))
+        print(optimised_binary(options))
     except (BenchError, OSError) as error:
         print(f"bench/run pgo: {error}", file=sys.stderr)
         return 2

@@ -106,7 +106,11 @@ class Runner:
         label, folder = cluster.subject.label, self.perf_folder
         rounds = self.results.rounds.setdefault((label, workload), [])
         rounds_max = min(self.rounds_max, workload.rounds_max or self.rounds_max)
-        if cluster.subject.is_jvm and workload.rounds_max is None and workload.scenario is not Scenario.COLD:
+        # The production load at a fixed rate has warmed the same code up on this cluster.
+        is_warm = workload.scenario is Scenario.PEAK and any(
+            shape_of(row) == shape_of(rows[0]) and row.workload.scenario is Scenario.PRODUCTION for row in self.results.rows
+        )
+        if cluster.subject.is_jvm and workload.rounds_max is None and workload.scenario is not Scenario.COLD and not is_warm:
             rounds += self.warm_up_jvm(cluster, rows, kept)
         while not finished(rounds, [row.metrics[0] for row in rows], rounds_max, self.warm_seconds):
             rounds.append(self.run_round(cluster, rows, kept, f"round {len(rounds) + 1}", no_profile))

@@ -1,6 +1,6 @@
 """Measures all figures of the manual in one run, and writes them into README.md and docs/reference/performance.md, with the charts.
 
-  bench/run report                  builds a release; the measurements then take about 35 minutes, and need 15 GB of disk
+  bench/run report                  builds the packages' binary; the measurements then take about 75 minutes, and need 15 GB of disk
   bench/run report --resume         keeps the results of the steps that have finished
 
 Leave the machine idle. The exit status is 1 if a step failed; no page changes then."""
@@ -17,6 +17,7 @@ from pathlib import Path
 
 from brokers import tools
 from brokers.errors import BenchError
+from comparison import pgo
 
 from . import figures
 
@@ -25,7 +26,11 @@ CHARTS = tools.ROOT / "docs/reference/performance"
 RESULTS = tools.TARGET / "report"
 BLOCK = re.compile(r"(<!-- bench/run report: (?P<name>[\w-]+) -->\n).*?(<!-- end -->)", re.DOTALL)
 BROKER_ROWS = "*-none-*,latency-java-1k-*,tail-2000-librdkafka-x1,idle-x3,failover-x3"
+PRODUCTION = "compare-brokers --rounds-max 5 --warm-seconds 50"
 STEPS = {
+    # Kafka needs 150 s of this load until its CPU time stops falling.
+    "production-x1": f"{PRODUCTION} --rows light-*-x1,peak-*-x1 --jvm-seconds 150",
+    "production-x3": f"{PRODUCTION} --rows light-*-x3,peak-*-x3 --jvm-seconds 60",
     "brokers": f"compare-brokers --rows {BROKER_ROWS} --jvm-seconds 35 --warm-seconds 40",
     # A new JVM needs over a minute of this load until its CPU time stops falling.
     "single-records": "compare-brokers --rows small-librdkafka-x1 --jvm-seconds 130 --warm-seconds 30",
@@ -70,11 +75,11 @@ def publish(results: figures.Results) -> None:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--binary", type=Path, metavar="PATH", help="a release build of Klamm, instead of building one")
+    parser.add_argument("--binary", type=Path, metavar="PATH", help="the result of `bench/run pgo`, instead of building it")
     parser.add_argument("--resume", action="store_true", help=f"skip the steps whose results are in {RESULTS}")
     arguments = parser.parse_args()
     try:
-        binary = tools.executable(arguments.binary) if arguments.binary else tools.klamm(build=True)
+        binary = tools.executable(arguments.binary) if arguments.binary else pgo.optimised_binary([])
         if RESULTS.exists() and not arguments.resume:
             shutil.rmtree(RESULTS)
         RESULTS.mkdir(parents=True, exist_ok=True)

@@ -16,6 +16,8 @@ from .chart import bars
 # The parsed JSON of each benchmark, by the name of its step.
 Results = Mapping[str, Any]
 SUBJECTS = ("klamm", "kafka")
+# The steps that run `compare-brokers`.
+COMPARISONS = ("production-x1", "production-x3", "brokers", "single-records")
 
 
 @dataclass(frozen=True)
@@ -27,7 +29,7 @@ class Figure:
     metric: Metric
 
     def rounds(self, results: Results) -> list[list[Round]]:
-        subjects = (results["brokers"]["rows"] | results["single-records"]["rows"])[self.row]["subjects"]
+        subjects = next(rows[self.row] for step in COMPARISONS if self.row in (rows := results[step]["rows"]))["subjects"]
         return [[round_of(each) for each in subjects[subject]["rounds"]] for subject in SUBJECTS]
 
     def values(self, results: Results) -> list[float]:
@@ -44,6 +46,13 @@ class Figure:
         return [*self.cells(results), number(ours / theirs)]
 
 
+PRODUCTION = {
+    "one broker": "plain-x1",
+    "one broker, TLS and lz4": "secure-x1",
+    "three brokers": "plain-x3",
+    "three brokers, TLS and lz4": "secure-x3",
+}
+LIGHT, PEAK = ({label: f"{rate}-{row}" for label, row in PRODUCTION.items()} for rate in ("light", "peak"))
 BULK = {
     "one broker, librdkafka": "librdkafka-none-x1",
     "one broker, Java": "java-none-x1",
@@ -64,12 +73,13 @@ FIRST_WRITE = Figure("until a broker accepts a write: seconds", "failover-x3", M
 OUTAGE = Figure("a producer's longest wait after a leader is killed: seconds", "failover-x3", Metric.OUTAGE)
 # The lower value is the better one in each.
 HEADLINES = (
+    *(Figure(f"production load, {label}: % of a core", row, Metric.BROKER_LOAD) for label, row in LIGHT.items()),
+    Figure("production load, one broker: p99, ms", "light-plain-x1", Metric.P99),
+    Figure("production load, three brokers: p99, ms", "light-plain-x3", Metric.P99),
     Figure("produce from Java to one broker: CPU seconds per GB", "java-none-x1", Metric.PRODUCE_CPU),
     Figure("produce from Java to three brokers: CPU seconds per GB", "java-none-x3", Metric.PRODUCE_CPU),
     Figure("first read with Java from one broker: CPU seconds per GB", "java-none-x1", Metric.FIRST_READ_CPU),
     SINGLE_RECORDS,
-    Figure("latency on one broker, p99: ms", "latency-java-1k-x1", Metric.P99),
-    Figure("latency on three brokers, p99: ms", "latency-java-1k-x3", Metric.P99),
     OUTAGE,
     MEMORY,
     START,
@@ -111,6 +121,15 @@ def about(results: Results) -> str:
     return f"The machine had {machine} of memory. The versions were {klamm}, {kafka}, {clients}."
 
 
+def production(results: Results) -> str:
+    grids = (
+        grid(results, "fixed rate", LIGHT, {"% of a core": Metric.BROKER_LOAD, "bytes written per byte": Metric.DISK_WRITTEN}),
+        grid(results, "fixed rate", LIGHT, {"p50, ms": Metric.P50, "p99, ms": Metric.P99}),
+        grid(results, "highest rate", PEAK, {"records/s": Metric.PEAK_RATE, "CPU µs/record": Metric.RECORD_CPU}),
+    )
+    return "\n\n".join(grids)
+
+
 def growth(results: Results) -> str:
     runs = {case.removeprefix("x1, "): builds["klamm"] for case, builds in results["growth"]["runs"].items()}
     names = (Metric.PRODUCE_CPU.value, "idle, % of a core", Metric.MEMORY.value, "restart until all partitions respond, s")
@@ -139,6 +158,7 @@ def tables(results: Results) -> dict[str, str]:
     return {
         "about": about(results),
         "headlines": compared(results, HEADLINES),
+        "production": production(results),
         "produce": grid(results, "produce", BULK, {"CPU s/GB": Metric.PRODUCE_CPU, "MB/s": Metric.PRODUCE_RATE}),
         "first-read": grid(results, "first read", BULK, {"CPU s/GB": Metric.FIRST_READ_CPU}),
         "read": grid(results, "repeated read", BULK, {"CPU s/GB": Metric.READ_CPU, "MB/s": Metric.READ_RATE}),
@@ -167,7 +187,7 @@ def charts(results: Results) -> dict[str, str]:
 
 def warnings(results: Results) -> Iterator[str]:
     """Each disturbance of a round that counts."""
-    for step in ("brokers", "single-records"):
+    for step in COMPARISONS:
         for name, row in results[step]["rows"].items():
             for subject, series in row["subjects"].items():
                 rounds = counted([round_of(each) for each in series["rounds"]])
