@@ -21,7 +21,7 @@ RUN --mount=type=cache,id=klamm-registry-${TARGETARCH},target=/usr/local/cargo/r
   --mount=type=cache,id=klamm-target-${TARGETARCH},target=/klamm/target,sharing=locked \
   export PATH="/opt/java/bin:/opt/maven/bin:$(printenv PATH)" KLAMM_CACHE=/klamm/target/clients \
   && find crates -type f -exec touch {} + \
-  && binary=$(bench/run pgo --features "$FEATURES") && cp "$binary" /usr/local/bin/
+  && cp "$(bench/run pgo --features "$FEATURES")" /usr/local/bin/
 
 FROM scratch AS prebuilt
 ARG TARGETARCH
