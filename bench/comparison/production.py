@@ -4,7 +4,6 @@ import math
 from collections.abc import Callable
 
 from brokers import security
-from brokers.errors import BenchError
 
 from . import steady
 from .loads import Load
@@ -42,11 +41,9 @@ def fixed_rate(context: Context) -> None:
 
 
 def highest_rate(holds: Callable[[int], bool], start: int, step: float) -> int:
-    """Multiplies or divides `start` by `step` until one rate holds and another fails, and then bisects."""
+    """Multiplies or divides `start` by `step` until one rate holds and another fails, and then bisects. Returns 0 if none holds."""
     low, high, rate = 0, math.inf, start
-    while high > PRECISION * low:
-        if rate < RECORDS_PER_S_MIN:
-            raise BenchError(f"no rate keeps the p99 below {P99_MS_MAX} ms")
+    while high > PRECISION * low and rate >= RECORDS_PER_S_MIN:
         low, high = (rate, high) if holds(rate) else (low, rate)
         rate = round(low * step if high == math.inf else math.sqrt(low * high) if low else high / step)
     return low
@@ -65,4 +62,4 @@ def peak_rate(context: Context) -> None:
     with context.profile("peak"):
         # One pause fails a few seconds at any rate, so each rate has two attempts.
         kept.records_per_s = highest_rate(lambda rate: attempt(rate) or attempt(rate), start, step)
-    context.result.figures |= figures[kept.records_per_s] | {Metric.PEAK_RATE: kept.records_per_s}
+    context.result.figures |= figures.get(kept.records_per_s, {}) | {Metric.PEAK_RATE: kept.records_per_s}

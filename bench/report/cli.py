@@ -26,7 +26,8 @@ CHARTS = tools.ROOT / "docs/reference/performance"
 RESULTS = tools.TARGET / "report"
 BLOCK = re.compile(r"(<!-- bench/run report: (?P<name>[\w-]+) -->\n).*?(<!-- end -->)", re.DOTALL)
 BROKER_ROWS = "*-none-*,latency-java-1k-*,tail-2000-librdkafka-x1,idle-x3,failover-x3"
-PRODUCTION = "compare-brokers --rounds-max 5 --warm-seconds 50"
+# This load has a warm-up of its own.
+PRODUCTION = "compare-brokers --rounds-max 3"
 STEPS = {
     # Kafka needs 150 s of this load until its CPU time stops falling.
     "production-x1": f"{PRODUCTION} --rows light-*-x1,peak-*-x1 --jvm-seconds 150",

@@ -42,8 +42,9 @@ class Figure:
         return [cell(rounds, self.metric, must_agree=True) for rounds in self.rounds(results)]
 
     def cells_and_ratio(self, results: Results) -> list[str]:
-        ours, theirs = self.values(results)
-        return [*self.cells(results), number(ours / theirs)]
+        """A broker that held no rate has a highest rate of 0, and no other figure in that row."""
+        ours, theirs = (median(rounds, self.metric) for rounds in self.rounds(results))
+        return [*self.cells(results), number(ours / theirs if ours is not None and theirs else None)]
 
 
 PRODUCTION = {
