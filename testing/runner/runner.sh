@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # The command line of ./test, and its report. The script that sources this file defines the tables `steps`, `suites`,
-# `suite_seconds` and `aliases`, the lists `default_steps` and `quick_steps`, a function step_NAME for each step,
+# `step_seconds`, `suite_seconds` and `aliases`, the lists `default_steps` and `quick_steps`, a function step_NAME for each step,
 # and the functions before_steps and after_steps.
 # shellcheck disable=SC2154 # those tables and lists
 
@@ -37,6 +37,7 @@ report() {
   ((${#missing[@]} == 0)) || printf '%s\n' "${missing[@]}"
   for name in "${suites[@]%% *}"; do is_suite_chosen "$name" || skipped+=("$name"); done
   ((${#skipped[@]} == 0)) || echo "suites that did not run: ${skipped[*]} (run them: ./test ${skipped[*]})"
+  ((${#late[@]} == 0)) || echo "steps that did not run, for lack of time: ${late[*]} (run them: ./test --step ${late[*]})"
   ((${#failures[@]} == 0)) || echo "failed: ${failures[*]} (run again: ./test --step ${failures[*]})"
   echo "$passed passed, $failed failed"
 }
@@ -54,7 +55,12 @@ expand_all() {
 }
 
 main() {
-  local names=() name
+  local names=() name seconds_max=
+  if [ "${1:-}" = --within ]; then
+    seconds_max=${2:-}
+    [[ $seconds_max =~ ^[1-9][0-9]*$ ]] || { echo "./test: --within needs a positive number of seconds" >&2; return 2; }
+    shift 2
+  fi
   load_steps
   load_suites
   case ${1:-} in

@@ -7,7 +7,7 @@ not_run=77 # the exit status of a step that can't run here
 shared_variables+=(logs not_run)
 
 declare -A limit priority needs behind description began outcome pid=() summary=()
-passed=0 failed=0 failures=() missing=() chosen=()
+passed=0 failed=0 failures=() missing=() late=() chosen=()
 
 load_steps() {
   local step name seconds level needed earlier text
@@ -67,6 +67,14 @@ start_step() {
   pid[$name]=$!
 }
 
+# True unless the step's estimate exceeds what is left of $seconds_max. A step without an estimate always fits.
+fits() { [ -z "$seconds_max" ] || [ -z "${step_seconds[$1]:-}" ] || ((SECONDS + step_seconds[$1] <= seconds_max)); }
+
+leave_out() {
+  late+=("$1")
+  outcome[$1]="not run" summary[$1]=$(printf '%-15s not run' "$1")
+}
+
 # finish_step NAME STATUS
 finish_step() {
   local name=$1 status=$2 log=$logs/$1.log skipped=$logs/$1.not_run counts passes fails skips
@@ -100,7 +108,7 @@ run_steps() {
   while ((${#summary[@]} < ${#chosen[@]})); do
     for name in "${chosen[@]}"; do
       if [ "${outcome[$name]}" = waiting ] && is_ready "$name"; then
-        start_step "$name"
+        if fits "$name"; then start_step "$name"; else leave_out "$name"; fi
       elif [ "${outcome[$name]}" = running ] && ! kill -0 "${pid[$name]}" 2> /dev/null; then
         wait "${pid[$name]}"
         finish_step "$name" $?

@@ -19,13 +19,14 @@ steps=(
   "lint    600 normal compile - lints"
   "red     600 normal compile - an extra step"
   "blue    600 normal -       - another extra step"
-  "main    600 normal -       - a step that CI always runs"
+  "main    600 normal -       - a step of the suite that CI starts first"
   "sim     600 normal -       - a step that CI runs if it fits"
   "types   600 normal -       - another such step"
 )
 default_steps="compile lint" quick_steps=compile
 suites=("red red steps/red" "blue blue steps/blue")
 declare -A suite_seconds=([main]=2400 [sim]=1000 [types]=1 [red]=1000 [blue]=1)
+declare -A step_seconds=([main]=500)
 aliases=()
 for name in compile lint red blue main sim types; do eval "step_$name() { source steps/$name; }"; done
 before_steps() { limit_build_cache; }
@@ -138,7 +139,7 @@ fn ci_fails_when_the_default_steps_fail() {
     project.check("bash .ci/run", false, "4 passed, 1 failed");
     project.write("steps/main", "false");
     project.check("bash .ci/run", false, "3 passed, 2 failed");
-    project.write("test", "#!/bin/sh\necho 1; [ -n \"$1\" ]\n");
+    project.write("test", "#!/bin/sh\necho 1; [ -n \"$3\" ]\n");
     project.check("bash .ci/run", false, "0 passed, 1 failed");
 }
 
@@ -150,7 +151,7 @@ case "$*" in
   "--seconds main") echo 1000 ;;
   --seconds*) echo 1 ;;
   --outdated) ;;
-  sim) echo "5 passed, 0 failed"; exec sleep 500 ;;
+  *sim) echo "5 passed, 0 failed"; exec sleep 500 ;;
   *) echo "1 passed, 0 failed" ;;
 esac"#;
     project.write("test", script);
@@ -182,6 +183,17 @@ fn ci_starts_no_suite_that_does_not_fit() {
         true,
         "that ran: types\nextra suites that did not run, for lack of time: sim red (run them: ./test sim red)\n4 passed, 0 failed",
     );
+}
+
+#[test]
+fn ci_names_the_steps_that_do_not_fit() {
+    let project = Project::new("ci_steps_fit");
+    project.write("steps/main", "false");
+    project.check("./test --within 900 main", false, "0 passed, 1 failed");
+    project.check("./test --within soon main", false, "--within needs a positive number of seconds");
+    let output = project.check("KLAMM_CI_SECONDS=499 bash .ci/run", true, "3 passed, 0 failed");
+    let line = "steps that did not run, for lack of time: main (run them: ./test --step main)\nextra suites";
+    assert!(output.contains(line), "{output}");
 }
 
 #[test]
