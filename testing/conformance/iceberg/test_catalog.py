@@ -7,7 +7,7 @@ from cluster import Backend
 from confluent_kafka import KafkaException
 from klamm_harness import PASSWORD, S3, run
 from lake import running
-from readers import Access, PyIceberg, connect_duckdb
+from readers import Access, DuckDb, PyIceberg, connect_duckdb
 from topic import Topic, record
 
 
@@ -76,6 +76,20 @@ def test_topic_never_gets_the_table_of_a_name_in_another_case(lake, exported, ot
     first.check_warnings(["differs only in case"])
     first.delete()
     second.delete()
+
+
+@pytest.mark.parametrize("before", [0, 2])
+def test_duckdb_reads_a_table_that_changed_after_its_transaction_began(lake, before):
+    topic = Topic(lake, f"begun{before}").create()
+    topic.commit([b"before"] * before)
+    reader = DuckDb(lake.access())
+    reader.connection.execute("BEGIN")
+    reader.connection.execute("SELECT now()").fetchall()
+    for _ in range(12):
+        topic.commit([b"after"])
+    assert reader.count("topics", topic.name) == before
+    reader.connection.execute("COMMIT")
+    assert reader.count("topics", topic.name) == before + 12
 
 
 def test_reader_keeps_its_own_address_of_the_store(secured):

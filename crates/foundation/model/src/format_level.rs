@@ -24,6 +24,8 @@ impl FormatLevel {
     pub const SQL_COMMIT_RECORDS: Self = Self(5);
     /// Stored queries in PostgreSQL's grammar (`docs/adr/0107`).
     pub const POSTGRES_QUERIES: Self = Self(5);
+    /// The `metadata-log` of an Iceberg table, which earlier releases take for another engine's commit (`docs/adr/0075`).
+    pub const ICEBERG_METADATA_LOG: Self = Self(5);
 
     /// Checks that this level, the cluster's, is at least the level that `feature` needs.
     ///

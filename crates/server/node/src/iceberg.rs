@@ -24,7 +24,7 @@ use klamm_cluster::{
 use klamm_env::Env;
 use klamm_http::IcebergMetrics;
 use klamm_iceberg::{Denial, ExportedTopic, Exports, Host, Mode, OnIncompatible, Owners, Partitioning};
-use klamm_model::{Offset, PartitionId};
+use klamm_model::{FormatLevel, Offset, PartitionId};
 use klamm_registry_client::RegistryClient;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -179,6 +179,7 @@ impl IcebergService {
             owner: topic.configs.get(EXPORT_OWNER).cloned(),
             is_local: self.broker.metadata.runs_export_of(topic),
             is_mirrored: image.mirror_of(topic).is_some(),
+            has_metadata_log: image.format_level() >= FormatLevel::ICEBERG_METADATA_LOG,
             is_compacted: log.cleanup_compact,
             namespace: setting(&topic.configs, NAMESPACE).map(str::to_owned),
             table: setting(&topic.configs, TABLE).unwrap_or(topic.name.as_str()).to_owned(),

@@ -31,11 +31,21 @@ pub struct TableMetadata {
     pub partition_specs: Vec<PartitionSpec>,
     pub default_spec_id: i32,
     pub properties: BTreeMap<String, String>,
+    /// The earlier metadata files, the oldest first.
+    #[serde(default)]
+    pub metadata_log: Vec<EarlierFile>,
     #[serde(skip)]
     pub snapshots: Snapshots,
-    /// True if the decoded file has snapshots, references or a history that Klamm does not write.
+    /// True if the decoded file has snapshots or references that Klamm does not write.
     #[serde(skip)]
     pub is_foreign: bool,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct EarlierFile {
+    pub timestamp_ms: i64,
+    pub metadata_file: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -62,8 +72,6 @@ struct History {
     snapshots: Vec<Snapshot>,
     #[serde(default)]
     refs: BTreeMap<String, IgnoredAny>,
-    #[serde(default)]
-    metadata_log: Vec<IgnoredAny>,
 }
 
 /// A file that is written.
@@ -94,8 +102,7 @@ impl TableMetadata {
             (serde_json::from_slice(bytes)?, serde_json::from_slice(bytes)?);
         metadata.is_foreign =
             history.snapshots.iter().any(|snapshot| !snapshot.summary.contains_key(WRITER_KEY))
-                || history.refs.keys().any(|name| name != "main")
-                || !history.metadata_log.is_empty();
+                || history.refs.keys().any(|name| name != "main");
         metadata.snapshots.extend(history.snapshots);
         Ok(metadata)
     }
@@ -110,7 +117,6 @@ impl TableMetadata {
             "last-partition-id": self.last_partition_id(),
             "sort-orders": [{"order-id": 0, "fields": []}],
             "default-sort-order-id": 0,
-            "metadata-log": [],
             "current-snapshot-id": current.unwrap_or(-1),
             "refs": current.map_or(json!({}), |id| json!({"main": {"snapshot-id": id, "type": "branch"}})),
         });

@@ -118,7 +118,7 @@ impl Export {
         };
         let error_folder = host.table_folder(topic, Some(&metadata)).await?;
         let files = host.files_folder(&folder, &metadata)?;
-        let table = Table::take_over(folder, files, version, metadata, None).await?;
+        let table = Table::take_over(folder, files, version, metadata, None, topic.has_metadata_log).await?;
         let mut export =
             Self::recover(table, error_folder, |folder, metadata| host.files_folder(folder, metadata))
                 .await?;
@@ -137,7 +137,9 @@ impl Export {
         let new = || (0, new_metadata(&folder, &Mapping::for_errors(), None));
         let (version, metadata) = folder.metadata_for_takeover().await?.unwrap_or_else(new);
         let files = files_folder(&folder, &metadata)?;
-        let errors = Table::take_over(folder, files, version, metadata, Some(table.epoch())).await?;
+        let epoch = Some(table.epoch());
+        let errors =
+            Table::take_over(folder, files, version, metadata, epoch, table.has_metadata_log).await?;
         table.load_delete_targets().await?;
         let (progress, (deleted_keys, schema_wait, verified_leaders)) =
             (Progress::of(&table.metadata)?, Default::default());

@@ -61,6 +61,8 @@ pub struct ExportedTopic {
     pub is_local: bool,
     /// True while a mirror copies the topic.
     pub is_mirrored: bool,
+    /// True if the cluster's format level lets a metadata file name the earlier ones.
+    pub has_metadata_log: bool,
     /// True if the topic's `cleanup.policy` has `compact`.
     pub is_compacted: bool,
     /// `klamm.iceberg.namespace`, if it is set.

@@ -13,7 +13,7 @@ use klamm_env::{Backoff, busy};
 use klamm_iceberg_format::{
     FormatError, Mapping,
     manifest::{Content, Entry, Manifest, TableFile},
-    metadata::{Snapshot, TableMetadata, WRITER_KEY},
+    metadata::{EarlierFile, Snapshot, TableMetadata, WRITER_KEY},
 };
 use klamm_store::{Blobs as _, PutError};
 use parking_lot::Mutex;
@@ -37,6 +37,8 @@ const VERSIONS_KEPT_MIN: usize = 10;
 /// Up to these limits, a metadata file stays while its snapshot is readable. One request lists that many.
 const VERSIONS_KEPT_MAX: usize = 900;
 const VERSIONS_BYTES_MAX: u64 = 128 << 20;
+/// The number of earlier metadata files that a file names. It is the default of Iceberg's own library.
+const METADATA_LOG_MAX: usize = 100;
 const COMMIT_ATTEMPTS_MAX: u32 = 5;
 /// The number of concurrent requests for small files.
 pub(crate) const CONCURRENT_REQUESTS: usize = 16;
@@ -85,6 +87,7 @@ pub(crate) struct Table {
     pub(crate) manifests: Vec<Manifest>,
     pub(crate) files: BTreeMap<FileId, LiveFile>,
     pub(crate) snapshot_retention_ms: i64,
+    pub(crate) has_metadata_log: bool,
     /// True if there may be files that no snapshot has.
     pub(crate) needs_sweep: bool,
     uploads: Mutex<Uploads>,
@@ -125,12 +128,15 @@ impl Table {
         version: u64,
         metadata: TableMetadata,
         epoch: Option<u64>,
+        has_metadata_log: bool,
     ) -> Result<Self> {
         let previous: Writer = property(&metadata, WRITER_KEY)?.unwrap_or_default();
         let epoch = epoch.unwrap_or(previous.epoch + 1);
+        // The releases that stored no version wrote no log either.
+        let is_own_version = previous.version.map_or(metadata.metadata_log.is_empty(), |own| own == version);
         if previous.format > FORMAT_VERSION {
             return Err(Error::Newer);
-        } else if metadata.is_foreign || previous.version.is_some_and(|own| own != version) {
+        } else if metadata.is_foreign || !is_own_version {
             return Err(Error::Foreign(folder.path(&metadata_name(version))));
         } else if metadata.location != folder.location {
             return Err(Error::Moved(metadata.location));
@@ -156,6 +162,7 @@ impl Table {
             manifests,
             files,
             snapshot_retention_ms,
+            has_metadata_log,
             needs_sweep: true,
             uploads,
         };
@@ -226,14 +233,13 @@ impl Table {
         self.store_files().await?;
         let expired = self.expired_snapshots();
         self.needs_sweep |= expired > 0;
+        busy(|| self.metadata.snapshots.remove_oldest(expired));
+        self.log_replaced_version();
         self.metadata.last_updated_ms = self.now_ms();
         self.version += 1;
         self.writer.version = Some(self.version);
         self.metadata.properties.insert(WRITER_KEY.to_owned(), json!(self.writer).to_string());
-        let bytes = busy(|| {
-            self.metadata.snapshots.remove_oldest(expired);
-            self.metadata.encode()
-        });
+        let bytes = busy(|| self.metadata.encode());
         self.create(&metadata_name(self.version), bytes.into()).await?;
         let (versions, blobs) = (self.folder.versions().await?, self.folder.blobs().await?);
         if versions.last().map(|(version, _)| *version) != Some(self.version) {
@@ -248,6 +254,21 @@ impl Table {
                 blobs.delete(&Vec::from_iter(old.iter().map(|(version, _)| metadata_name(*version)))).await;
         }
         Ok(())
+    }
+
+    /// Adds the current version to the metadata log, and drops those that the next commit may delete.
+    ///
+    /// DuckDB reads a table as it was when the transaction began, and fails if the log does not go back that far.
+    fn log_replaced_version(&mut self) {
+        if self.version == 0 || !self.has_metadata_log {
+            return;
+        }
+        let readable = (self.version + 1).saturating_sub(self.metadata.snapshots.oldest_version());
+        let kept = (readable as usize).clamp(VERSIONS_KEPT_MIN - 1, METADATA_LOG_MAX);
+        let metadata_file = self.folder.path(&metadata_name(self.version));
+        let log = &mut self.metadata.metadata_log;
+        log.push(EarlierFile { timestamp_ms: self.metadata.last_updated_ms, metadata_file });
+        log.drain(..log.len().saturating_sub(kept));
     }
 
     /// Returns those of the metadata files that need not stay.

@@ -214,6 +214,7 @@ impl Task {
         let (now, upkeep) = (self.now(), &mut self.upkeep[namespace as usize]);
         let is_due = upkeep.swept_at.is_none_or(|at| now >= at + interval);
         table.snapshot_retention_ms = topic.snapshot_retention_ms;
+        table.has_metadata_log = topic.has_metadata_log;
         if is_due && table.expired_snapshots() > 0 {
             let _slot = self.memory.commit_slot().await;
             table.commit().await?;

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, path::Path};
 use klamm_env::Env;
 use klamm_iceberg_format::{
     Columns, Mapping, Mode, Partitioning,
+    metadata::TableMetadata,
     system_columns::{KafkaRecord, places},
 };
 use klamm_store::Blobs as _;
@@ -16,7 +17,7 @@ use crate::{
     error::Error,
     export::{Export, new_metadata},
     file_name::RowId,
-    folder::{DATA, MANIFESTS, METADATA},
+    folder::{DATA, MANIFESTS, METADATA, metadata_name},
     memory::{Limits, Memory},
     progress::Progress,
     snapshot::Change,
@@ -34,7 +35,7 @@ async fn open(directory: &TempDir) -> Export {
     let mut new = new_metadata(&folder, &Mapping::for_errors(), None);
     Progress::default().store(&mut new);
     let (version, metadata) = folder.metadata().await.unwrap().unwrap_or((0, new));
-    let table = Table::take_over(folder.clone(), folder, version, metadata, None).await.unwrap();
+    let table = Table::take_over(folder.clone(), folder, version, metadata, None, true).await.unwrap();
     Export::recover(table, warehouse.table_folder("t/errors").await.unwrap(), |folder, _| Ok(folder.clone()))
         .await
         .unwrap()
@@ -70,6 +71,26 @@ async fn old_writer_is_fenced_also_after_its_next_version_was_deleted() {
         let change = write_row(&mut old.table).await;
         assert!(matches!(old.commit(change, Change::default()).await, Err(Error::Fenced)));
         assert_eq!(open(&directory).await.table.rows(), commits as u64);
+    }
+}
+
+#[tokio::test]
+async fn metadata_log_names_the_last_files_that_stay() {
+    for (has_log, retention_ms, length) in [(true, 3_600_000, 100), (true, -60_000, 9), (false, 3_600_000, 0)]
+    {
+        let directory = TempDir::new();
+        let mut export = open(&directory).await;
+        (export.table.has_metadata_log, export.table.snapshot_retention_ms) = (has_log, retention_ms);
+        commit_rows(&mut export, 110).await;
+        let folder = &export.table.folder;
+        let (version, metadata) = folder.metadata().await.unwrap().unwrap();
+        assert_eq!(metadata.metadata_log.len(), length);
+        for (earlier, version) in metadata.metadata_log.iter().zip(version - length as u64..) {
+            assert_eq!(earlier.metadata_file, folder.path(&metadata_name(version)));
+            let file = TableMetadata::decode(&folder.get(&earlier.metadata_file).await.unwrap()).unwrap();
+            assert_eq!(earlier.timestamp_ms, file.last_updated_ms);
+        }
+        assert_eq!(open(&directory).await.table.rows(), 110);
     }
 }
 
