@@ -100,7 +100,7 @@ impl Partitions {
         batches.truncate(count_fitting_batches(&batches, CHECK_STEP_BYTES).max(1));
         step.next = batches[batches.len() - 1].last_offset + 1;
         step.bytes = batches.iter().map(|batch| u64::from(batch.bytes)).sum();
-        match self.read_verified(&batches).await {
+        match self.read_verified(view, &batches).await {
             Err(error) if error.fault() == Fault::Damaged => {
                 if let Some(id) = batches[0].segment()
                     && std::mem::take(may_repair)
@@ -108,7 +108,7 @@ impl Partitions {
                 {
                     return Ok(None);
                 }
-                step.damaged = self.find_damaged_offsets(&batches).await?;
+                step.damaged = self.find_damaged_offsets(view, &batches).await?;
             }
             fetched => drop(fetched?),
         }
@@ -116,10 +116,14 @@ impl Partitions {
     }
 
     /// Reads each batch separately to find the damaged ones. Adjacent damaged batches are reported as one range.
-    async fn find_damaged_offsets(&self, batches: &[BatchAt]) -> Result<Vec<Range<Offset>>, StorageError> {
+    async fn find_damaged_offsets(
+        &self,
+        view: &PartitionView,
+        batches: &[BatchAt],
+    ) -> Result<Vec<Range<Offset>>, StorageError> {
         let mut damaged = Vec::<Range<Offset>>::new();
         for batch in batches {
-            match self.read_verified(std::slice::from_ref(batch)).await {
+            match self.read_verified(view, std::slice::from_ref(batch)).await {
                 Err(error) if error.fault() == Fault::Damaged => match damaged.last_mut() {
                     Some(last) if last.end == batch.base_offset => last.end = batch.last_offset + 1,
                     _ => damaged.push(batch.base_offset..batch.last_offset + 1),

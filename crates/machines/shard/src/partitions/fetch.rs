@@ -60,7 +60,7 @@ pub async fn reserve_and_read_partitions(
         };
         for candidates in &store_read.candidates {
             let own: Vec<Value> = values.by_ref().take(candidates.chosen().len()).collect();
-            match verifier.verify(candidates.chosen(), own).await {
+            match verifier.verify(reads[candidates.read_index].view, candidates.chosen(), own).await {
                 Ok(fetched) => results[candidates.read_index] = Some(Ok(fetched)),
                 Err(_) => has_failed = true,
             }

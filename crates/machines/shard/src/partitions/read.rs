@@ -5,8 +5,8 @@ use bytes::Bytes;
 use klamm_model::{Epoch, Offset, PartitionId};
 use klamm_partition::Layer;
 use klamm_records::{
-    BatchBuilder, Compression, DecompressCap, Limits, TimestampOffset, first_at_or_after, max_timestamp,
-    single, validate,
+    BatchBuilder, Compression, DecompressCap, Limits, PatchedHead, TimestampOffset, ValidBatch,
+    first_at_or_after, max_timestamp, single, validate,
 };
 use klamm_store::{BatchAt, Extent, ExtentList, Item, SegmentId, Segments, StorageError, Value, flatten};
 
@@ -117,9 +117,10 @@ pub(super) struct BatchVerifier {
 }
 
 impl BatchVerifier {
-    /// Verifies the checksum and offsets of each value that a store returned for `batches`.
+    /// Verifies the checksum and offsets of each value that a store returned for these `batches` of a partition.
     pub(super) async fn verify(
         &mut self,
+        view: &PartitionView,
         batches: &[BatchAt],
         values: Vec<Value>,
     ) -> Result<Fetched, StorageError> {
@@ -129,12 +130,12 @@ impl BatchVerifier {
                 tokio::task::yield_now().await;
                 self.bytes_since_yield = 0;
             }
-            let bytes = flatten(value);
-            if !is_batch_intact(batch, &bytes) {
+            let Some(valid) = intact_batch(batch, &flatten(value)) else {
                 let what = format!("the batch at offset {} does not match its checksum", batch.base_offset);
                 let id = batch.segment().unwrap_or(SegmentId::sealed(klamm_model::Slot(0)));
                 return Err(StorageError::Damaged(Item::Segment(id), what));
-            }
+            };
+            let bytes = with_leader_epoch(&valid, view.epoch_of(batch.last_offset));
             self.bytes_since_yield += bytes.len();
             fetched.bytes += bytes.len();
             fetched.end = batch.last_offset + 1;
@@ -166,7 +167,7 @@ impl Partitions {
                 }
                 Ok(LocatedBatches::Stored { batches, .. }) => {
                     first = Some(batches[0]);
-                    self.read_verified(&batches).await
+                    self.read_verified(view, &batches).await
                 }
                 Err(error) => Err(error),
             };
@@ -273,9 +274,13 @@ impl Partitions {
         Ok(batches)
     }
 
-    pub(super) async fn read_verified(&self, batches: &[BatchAt]) -> Result<Fetched, StorageError> {
+    pub(super) async fn read_verified(
+        &self,
+        view: &PartitionView,
+        batches: &[BatchAt],
+    ) -> Result<Fetched, StorageError> {
         let values = self.segments.read(batches).await?;
-        BatchVerifier::default().verify(batches, values).await
+        BatchVerifier::default().verify(view, batches, values).await
     }
 
     /// Finds a record by timestamp, and returns it with the leader epoch in which it was written. `cap` limits decompression.
@@ -447,11 +452,25 @@ fn empty_batch_for_gap(view: &PartitionView, offset: Offset, end: Offset) -> Fet
 
 /// Returns true if `bytes` is a valid batch with a correct checksum and the offsets of `batch`.
 pub(super) fn is_batch_intact(batch: &BatchAt, bytes: &Bytes) -> bool {
-    let valid = single(bytes).and_then(|raw| validate(raw, &Limits::broker()));
-    valid.is_ok_and(|valid| {
-        let header = valid.header();
-        (header.base_offset, header.last_offset()) == (batch.base_offset, batch.last_offset)
-    })
+    intact_batch(batch, bytes).is_some()
+}
+
+fn intact_batch(batch: &BatchAt, bytes: &Bytes) -> Option<ValidBatch> {
+    let valid = single(bytes).and_then(|raw| validate(raw, &Limits::broker())).ok()?;
+    let header = valid.header();
+    ((header.base_offset, header.last_offset()) == (batch.base_offset, batch.last_offset)).then_some(valid)
+}
+
+/// Returns a batch with the leader epoch that the partition's history has for it. The batch's checksum does not cover its own.
+fn with_leader_epoch(batch: &ValidBatch, epoch: Option<Epoch>) -> Bytes {
+    let header = batch.header();
+    match epoch.filter(|epoch| *epoch != Epoch(header.partition_leader_epoch as u32)) {
+        None => batch.bytes().clone(),
+        Some(epoch) => {
+            let (head, payload) = PatchedHead::assign_offset(batch, header.base_offset, epoch.leader_epoch());
+            head.join(&payload)
+        }
+    }
 }
 
 /// Returns true if `bytes` consists of complete batches that match their checksums. A checksum covers neither the base offset nor the

@@ -37,6 +37,8 @@ struct DiskReads {
     bytes: usize,
     /// If set, the disk flips a bit wherever it returns this text.
     damaged: Option<&'static str>,
+    /// If set, the disk flips a bit at this position of each range.
+    damaged_at: Option<usize>,
 }
 
 struct CountingDisk(OsDisk, Arc<Mutex<DiskReads>>);
@@ -81,9 +83,8 @@ impl CountingFile {
         reads.ranges += pieces.len();
         for piece in &mut pieces {
             reads.bytes += piece.len();
-            if let Some(text) = reads.damaged
-                && let Some(at) = piece.windows(text.len()).position(|window| window == text.as_bytes())
-            {
+            let find = |text: &str| piece.windows(text.len()).position(|window| window == text.as_bytes());
+            if let Some(at) = reads.damaged.and_then(find).or(reads.damaged_at) {
                 let mut copy = piece.to_vec();
                 copy[at] ^= 1;
                 *piece = copy.into();
@@ -265,6 +266,23 @@ async fn damaged_partition_does_not_affect_other_partitions() {
     assert!(matches!(&results[0], Err(ReadError::Storage(what)) if what.contains("checksum")));
     assert_eq!(counts(&results), [None, Some(2), Some(2)]);
     assert_eq!(counts(&fetch(&running, &[0, 0, 0], 1, 1 << 20).await), [None, Some(1), Some(0)]);
+}
+
+#[tokio::test]
+async fn no_damaged_byte_of_a_header_is_served() {
+    let folder = TempDir::new();
+    let (running, reads) = on_disk(&folder, 16 << 20, 2).await;
+    let first_batch =
+        async || fetch(&running, &[0], 1, 1).await.remove(0).ok().map(|one| flatten(one.pieces));
+    let (intact, mut repaired) = (first_batch().await.unwrap(), Vec::new());
+    for at in 0..klamm_records::HEAD_BYTES {
+        reads.lock().damaged_at = Some(at);
+        if let Some(served) = first_batch().await {
+            assert!(served == intact, "byte {at}");
+            repaired.push(at);
+        }
+    }
+    assert_eq!(repaired, [12, 13, 14, 15], "the bytes of the leader epoch");
 }
 
 #[tokio::test]
