@@ -86,6 +86,8 @@ struct TrackedSegment {
     size: SegmentSize,
     /// True if a merge found the segment damaged, so that another merge of it would fail too.
     is_damaged: bool,
+    /// True if a merge has freed all that it could, and nothing was deleted since. What the estimate leaves out is then no garbage.
+    is_settled: bool,
 }
 
 /// Running totals over all segments, so that a change to one segment needs no scan of the others.
@@ -104,7 +106,7 @@ impl SegmentTotals {
         self.live_bytes += segment.live.bytes;
         if !segment.is_damaged {
             self.mergeable_bytes += segment.bytes;
-            self.mergeable_needed += segment.live.needed();
+            self.mergeable_needed += segment.needed();
         }
     }
 
@@ -113,7 +115,7 @@ impl SegmentTotals {
         self.live_bytes -= segment.live.bytes;
         if !segment.is_damaged {
             self.mergeable_bytes -= segment.bytes;
-            self.mergeable_needed -= segment.live.needed();
+            self.mergeable_needed -= segment.needed();
         }
     }
 }
@@ -126,6 +128,8 @@ pub(super) struct SegmentTracker {
     /// The segments without live data.
     dead: BTreeSet<SegmentId>,
     merged_bytes: u64,
+    /// The inputs of the merge that [`Self::plan`] has chosen. Empty once data in them was deleted, which the merge may still copy.
+    unchanged_inputs: Vec<SegmentId>,
     /// The slot below which the last check for dead segments searched; None if anything has changed since. `planned` is the same for
     /// merges.
     swept: Option<Slot>,
@@ -169,10 +173,17 @@ impl SegmentTracker {
 
     /// Starts tracking a segment. `live` yields the live size of each of its extents.
     pub(super) fn track(&mut self, info: &SegmentInfo, live: impl Iterator<Item = LiveSize>) {
+        self.track_as(info, live, false);
+    }
+
+    fn track_as(&mut self, info: &SegmentInfo, live: impl Iterator<Item = LiveSize>, is_settled: bool) {
         let mut sum = LiveSize::default();
         live.for_each(|load| sum.add(load));
         let (slots, size) = (info.slots.clone(), SegmentSize::of(info));
-        self.insert(info.id, TrackedSegment { slots, bytes: info.bytes, live: sum, size, is_damaged: false });
+        self.insert(
+            info.id,
+            TrackedSegment { slots, bytes: info.bytes, live: sum, size, is_damaged: false, is_settled },
+        );
         self.invalidate_caches();
     }
 
@@ -209,7 +220,11 @@ impl SegmentTracker {
         self.totals.subtract(segment);
         segment.live.subtract(before);
         segment.live.add(after);
+        segment.is_settled = false;
         self.totals.add(segment);
+        if self.unchanged_inputs.contains(&id) {
+            self.unchanged_inputs.clear();
+        }
         if segment.live.extents == 0 {
             self.dead.insert(id);
         } else {
@@ -232,11 +247,12 @@ impl SegmentTracker {
     ) {
         let live: u64 = inputs.iter().map(|id| self.tracked[id].live.extents).sum();
         assert_eq!(live, extents, "the merged segment has all live extents");
+        let is_settled = std::mem::take(&mut self.unchanged_inputs) == inputs;
         if let Some((info, loads)) = merged {
             for id in inputs {
                 self.remove(*id);
             }
-            self.track(info, loads.into_iter());
+            self.track_as(info, loads.into_iter(), is_settled);
         }
         self.invalidate_caches();
     }
@@ -303,7 +319,8 @@ impl SegmentTracker {
                 None => policy::choose(&candidates, file_bytes),
             };
             if let Some(run) = run {
-                return Some(ids[run].to_vec());
+                self.unchanged_inputs = ids[run].to_vec();
+                return Some(self.unchanged_inputs.clone());
             }
             self.nothing_to_join =
                 (!has_garbage && self.merge_bytes_max.is_none()).then_some((below, file_bytes));
@@ -362,10 +379,14 @@ impl SegmentTracker {
 }
 
 impl TrackedSegment {
+    fn needed(&self) -> u64 {
+        if self.is_settled { self.bytes } else { self.live.needed() }
+    }
+
     fn candidate(&self, id: SegmentId) -> MergeCandidate {
         MergeCandidate {
             bytes: self.bytes,
-            needed: self.live.needed(),
+            needed: self.needed(),
             is_damaged: self.is_damaged,
             is_merged: id.generation > 0,
         }
@@ -404,6 +425,31 @@ mod tests {
         assert_eq!(segments.take_dead(Slot(4)), [id(3)]);
         let expected = SegmentMetrics { segments: 3, bytes: 30_000, live_bytes: 20_100, merged_bytes: 0 };
         assert_eq!(segments.take_changed_metrics(), Some(expected));
+    }
+
+    #[test]
+    fn a_segment_is_merged_again_only_after_a_deletion() {
+        let load = |bytes: u64| LiveSize { extents: 1, batches: 1, bytes };
+        let info = |generation: u32| {
+            let id = SegmentId { first: Slot(0), generation };
+            SegmentInfo { id, slots: Slot(0)..Slot(1), bytes: 1000, extents: Vec::new() }
+        };
+        let mut segments = SegmentTracker::default();
+        segments.track(&info(0), std::iter::once(load(90)));
+        // Each merge leaves a segment that is mostly overhead.
+        let merge = |segments: &mut SegmentTracker, generation: u32, before: u64, after: u64| {
+            let inputs = segments.plan(Slot(1), 10_000).unwrap();
+            if after < before {
+                segments.update_live_size(inputs[0], load(before), load(after));
+            }
+            segments.replaced(&inputs, Some((&info(generation), vec![load(after)])), 1);
+        };
+        merge(&mut segments, 1, 90, 80);
+        merge(&mut segments, 2, 80, 80);
+        assert_eq!(segments.plan(Slot(1), 10_000), None);
+        segments.update_live_size(info(2).id, load(80), load(70));
+        merge(&mut segments, 3, 70, 70);
+        assert_eq!(segments.plan(Slot(1), 10_000), None);
     }
 
     #[test]
