@@ -53,6 +53,7 @@ pub struct Partitions {
     /// They include the producers whose first batch is not durable yet.
     producer_counts: Mutex<ProducerCounts>,
     tail_size: Mutex<tail_size::TailSize>,
+    share: Mutex<Option<memory::ShareWatch>>,
     /// The oldest slot that a fetch has gathered from scattered places of a file, since [`crate::Reorderer`] last asked.
     scattered_read: Mutex<Option<Slot>>,
 }
@@ -62,7 +63,7 @@ impl Partitions {
     /// memory.
     pub fn new(segments: Arc<dyn Segments>, tail_bytes: usize) -> (Arc<Self>, PartitionsView) {
         let (views, segment_metrics, compaction_pass, erasure, producer_counts) = Default::default();
-        let (tail_size, scattered_read) = Default::default();
+        let (tail_size, share, scattered_read) = Default::default();
         let partitions = Arc::new(Self {
             views,
             segments,
@@ -71,6 +72,7 @@ impl Partitions {
             erasure,
             producer_counts,
             tail_size,
+            share,
             scattered_read,
         });
         (Arc::clone(&partitions), PartitionsView::new(partitions, tail_bytes))
@@ -93,9 +95,11 @@ impl Partitions {
         self.segments.tier(tiering).await.map_err(|error| ReadError::Storage(error.to_string()))
     }
 
-    /// Has the `shard` of these partitions shrink a tail that grew for lagging consumers, if it is no longer written.
+    /// Has the `shard` of these partitions shrink its tail, if that grew for lagging consumers and is no longer written, or if
+    /// other shards now need a part of its memory.
     pub fn shrink_idle_tail(&self, shard: &crate::Shard<klamm_partition::Partitions>, steady_ms: i64) {
-        if self.tail_size.lock().expire(steady_ms) {
+        let has_less_memory = self.share.lock().as_mut().is_some_and(memory::ShareWatch::has_shrunk);
+        if self.tail_size.lock().expire(steady_ms) || has_less_memory {
             // The empty request wakes the shard.
             shard.expedite();
         }

@@ -51,6 +51,37 @@ impl RecordsMemory {
     }
 }
 
+/// Tells from outside a shard when its share of the pool has shrunk, because other shards have become busy.
+pub(super) struct ShareWatch {
+    /// It stays empty.
+    lease: MemoryLease,
+    holders: usize,
+}
+
+impl ShareWatch {
+    pub(super) fn new(pool: &Arc<MemoryPool>) -> Self {
+        let lease = pool.lease();
+        Self { holders: lease.holders(), lease }
+    }
+
+    /// Returns true if the pool has more holders than at the last call.
+    pub(super) fn has_shrunk(&mut self) -> bool {
+        let holders = self.lease.holders();
+        std::mem::replace(&mut self.holders, holders) < holders
+    }
+}
+
+#[test]
+fn a_new_holder_is_noticed_once() {
+    let pool = MemoryPool::new(100 << 20);
+    let (mut watch, mut other) = (ShareWatch::new(&pool), pool.lease());
+    let noticed = [0, 1 << 20, 2 << 20, 0, 1 << 20].map(|bytes| {
+        other.set(bytes);
+        watch.has_shrunk()
+    });
+    assert_eq!(noticed, [false, true, false, false, true]);
+}
+
 #[test]
 fn a_tail_grows_for_lagging_consumers_within_its_share_of_their_memory() {
     const MIB: usize = 1 << 20;

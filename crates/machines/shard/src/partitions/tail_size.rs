@@ -63,7 +63,11 @@ impl TailSize {
         if !has_passed(self.written_at_ms, WRITE_GAP_MS_MAX) && missed + missed / 2 > self.wanted {
             (self.wanted, self.wanted_at_ms) = (missed + missed / 2, time_ms);
         } else if has_passed(self.wanted_at_ms, SHRINK_INTERVAL_MS) {
-            (self.wanted, self.wanted_at_ms) = (self.wanted - self.wanted / 8, time_ms);
+            let elapsed_ms = time_ms.abs_diff(self.wanted_at_ms).min(LAG_MS_MAX.unsigned_abs());
+            for _ in 0..elapsed_ms / SHRINK_INTERVAL_MS.unsigned_abs() {
+                self.wanted -= self.wanted / 8;
+            }
+            self.wanted_at_ms = time_ms;
         }
         let written = self.written;
         let is_outdated = |sample: &mut Sample| {
@@ -129,6 +133,17 @@ mod tests {
         shard.run(20, 500);
         assert_eq!([70_000, 80_000, 90_000].map(|time_ms| shard.size.expire(time_ms)), [false, true, false]);
         assert_eq!(shard.size.wanted_bytes(), 0);
+    }
+
+    #[test]
+    fn rare_writes_do_not_slow_the_shrinking() {
+        let mut shard = Shard::default();
+        shard.run(20, 500);
+        let before = shard.size.wanted;
+        for write in 1..=7 {
+            shard.size.on_write(Slot(shard.end + write), 20_000 + write as i64 * 30_000, 1, BYTES_MAX);
+        }
+        assert!(shard.size.wanted < before / 15, "{} of {before}", shard.size.wanted);
     }
 
     #[test]

@@ -23,6 +23,7 @@ use super::{
     PRODUCER_BYTES, PartitionView, Partitions, RecordsMemory,
     file_size::{self, UnsealedBatchCounts},
     held::{LiveSize, SegmentTracker},
+    memory::ShareWatch,
     state::PartitionState,
 };
 use crate::{PositionedRecord, PublishedEntry, ServedBytes, View};
@@ -85,6 +86,7 @@ impl PartitionsView {
     /// Limits the shard to its share of the broker's memory for records.
     #[must_use]
     pub fn with_memory(self, memory: &RecordsMemory) -> Self {
+        *self.shared.share.lock() = Some(ShareWatch::new(&memory.pool));
         let producers = Some(memory.state.lease(StateKind::Producers));
         Self { memory: Some((memory.clone(), memory.pool.lease())), producers, ..self }
     }
