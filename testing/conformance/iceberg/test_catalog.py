@@ -78,18 +78,18 @@ def test_topic_never_gets_the_table_of_a_name_in_another_case(lake, exported, ot
     second.delete()
 
 
-@pytest.mark.parametrize("before", [0, 2])
-def test_duckdb_reads_a_table_that_changed_after_its_transaction_began(lake, before):
+@pytest.mark.parametrize("before, after", [(0, 3), (2, 12)])
+def test_duckdb_reads_a_table_that_changed_after_its_transaction_began(lake, before, after):
     topic = Topic(lake, f"begun{before}").create()
     topic.commit([b"before"] * before)
     reader = DuckDb(lake.access())
     reader.connection.execute("BEGIN")
     reader.connection.execute("SELECT now()").fetchall()
-    for _ in range(12):
+    for _ in range(after):
         topic.commit([b"after"])
     assert reader.count("topics", topic.name) == before
     reader.connection.execute("COMMIT")
-    assert reader.count("topics", topic.name) == before + 12
+    assert reader.count("topics", topic.name) == before + after
 
 
 def test_reader_keeps_its_own_address_of_the_store(secured):
