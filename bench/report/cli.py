@@ -26,12 +26,12 @@ CHARTS = tools.ROOT / "docs/reference/performance"
 RESULTS = tools.TARGET / "report"
 BLOCK = re.compile(r"(<!-- bench/run report: (?P<name>[\w-]+) -->\n).*?(<!-- end -->)", re.DOTALL)
 BROKER_ROWS = "*-none-*,latency-java-1k-*,tail-2000-librdkafka-x1,idle-x3,failover-x3"
-# This load has a warm-up of its own.
+# This load has a warm-up of its own. On two cores, the other rows of the highest rate would measure the clients.
 PRODUCTION = "compare-brokers --rounds-max 3"
 STEPS = {
     # Kafka needs 150 s of this load until its CPU time stops falling.
-    "production-x1": f"{PRODUCTION} --rows light-*-x1,peak-*-x1 --jvm-seconds 150",
-    "production-x3": f"{PRODUCTION} --rows light-*-x3,peak-*-x3 --jvm-seconds 60",
+    "production-x1": f"{PRODUCTION} --rows light-*-x1,peak-plain-x1 --jvm-seconds 150",
+    "production-x3": f"{PRODUCTION} --rows light-*-x3 --jvm-seconds 60",
     "brokers": f"compare-brokers --rows {BROKER_ROWS} --jvm-seconds 35 --warm-seconds 40",
     # A new JVM needs over a minute of this load until its CPU time stops falling.
     "single-records": "compare-brokers --rows small-librdkafka-x1 --jvm-seconds 130 --warm-seconds 30",
@@ -50,7 +50,10 @@ def measure(step: str, binary: Path) -> None:
     if step != "fixtures":
         arguments.append(f"--binary={binary}" if arguments[0] == "object-cost" else f"--binary=klamm={binary}")
     print(f"=== bench/run {STEPS[step]}", flush=True)
-    if subprocess.call([tools.ROOT / "bench/run", *arguments, f"--json={partial}"], env=os.environ | {"KLAMM_BIN": str(binary)}):
+    status = subprocess.call([tools.ROOT / "bench/run", *arguments, f"--json={partial}"], env=os.environ | {"KLAMM_BIN": str(binary)})
+    # Kafka may fall behind this load's retention on a small machine. That is a result, and the tables show it.
+    is_result = status == 1 and STEPS[step].startswith(PRODUCTION) and figures.has_only_kafka_failed(json.loads(partial.read_text()))
+    if status and not is_result:
         raise BenchError(f"the step {step} failed (above); --resume runs it again")
     partial.rename(RESULTS / f"{step}.json")
 

@@ -42,18 +42,18 @@ class Figure:
         return [cell(rounds, self.metric, must_agree=True) for rounds in self.rounds(results)]
 
     def cells_and_ratio(self, results: Results) -> list[str]:
-        """A broker that held no rate has a highest rate of 0, and no other figure in that row."""
+        """There is no ratio if a broker has failed, or has held no rate."""
         ours, theirs = (median(rounds, self.metric) for rounds in self.rounds(results))
         return [*self.cells(results), number(ours / theirs if ours is not None and theirs else None)]
 
 
-PRODUCTION = {
-    "one broker": "plain-x1",
-    "one broker, TLS and lz4": "secure-x1",
-    "three brokers": "plain-x3",
-    "three brokers, TLS and lz4": "secure-x3",
+LIGHT = {
+    "one broker": "light-plain-x1",
+    "one broker, TLS and lz4": "light-secure-x1",
+    "three brokers": "light-plain-x3",
+    "three brokers, TLS and lz4": "light-secure-x3",
 }
-LIGHT, PEAK = ({label: f"{rate}-{row}" for label, row in PRODUCTION.items()} for rate in ("light", "peak"))
+PEAK = {"one broker": "peak-plain-x1"}
 BULK = {
     "one broker, librdkafka": "librdkafka-none-x1",
     "one broker, Java": "java-none-x1",
@@ -89,6 +89,11 @@ HEADLINES = (
 
 def round_of(stored: Mapping[str, Any]) -> Round:
     return Round(**{**stored, "figures": {Metric[name.upper()]: value for name, value in stored["figures"].items()}})
+
+
+def has_only_kafka_failed(comparison: Mapping[str, Any]) -> bool:
+    series = (pair for row in comparison["rows"].values() for pair in row["subjects"].items())
+    return {subject for subject, each in series if any(one["error"] for one in each["rounds"])} == {"kafka"}
 
 
 def table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
