@@ -139,7 +139,7 @@ fn ci_fails_when_the_default_steps_fail() {
     project.check("bash .ci/run", false, "4 passed, 1 failed");
     project.write("steps/main", "false");
     project.check("bash .ci/run", false, "3 passed, 2 failed");
-    project.write("test", "#!/bin/sh\necho 1; [ -n \"$3\" ]\n");
+    project.write("test", "#!/bin/sh\necho 1; [ \"$1 $#\" != '--within 2' ]\n");
     project.check("bash .ci/run", false, "0 passed, 1 failed");
 }
 
